@@ -44,11 +44,11 @@ groups:
         annotations:
           summary: "the leader changes often: check the network and the disks of the metadata nodes"
       - alert: DfsStorageNodeDead
-        expr: max(dfs_storage_nodes{state="dead"}) > 0
+        expr: max by (node) (dfs_storage_node_dead) > 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "a storage node is dead; its chunks are being copied to other nodes"
+          summary: "{{ $labels.node }} is dead; its chunks are being copied to other nodes"
       - alert: DfsChunksUnavailable
         expr: max(dfs_repair_chunks_unavailable) > 0
         for: 1m

@@ -30,10 +30,10 @@ use dfs_core::meta;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CreateFile, DeleteFile,
-    DeleteFiles, ForwardRequest, ListDeleted, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups,
-    LocateUpload, MakeDirectory, MoveName, NodeHistory, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode,
-    ResumeUpload, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
+    DeleteFile, DeleteFiles, ForwardRequest, ListDeleted, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads,
+    LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory, PrepareFile, ReadBackup, RemoveDirectory,
+    RemoveMetadataNode, ResumeUpload, SetNodeMode, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_transport::endpoint::InboundRequest;
@@ -155,6 +155,8 @@ impl NamespaceArguments {
             ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.read(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
             ChangeSettings::METHOD => respond(inbound, |request: ChangeSettings, _| raft.write(request)).await,
+            SetNodeMode::METHOD => respond(inbound, |request: SetNodeMode, _| raft.write(request)).await,
+            CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
             AddMetadataNode::METHOD => {
                 respond(inbound, |AddMetadataNode { node }, _| raft.add_member(node)).await;
             }

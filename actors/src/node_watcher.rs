@@ -170,6 +170,7 @@ impl WatcherState {
     fn report(&self, nodes: &StorageNodes) {
         let Some(Leadership { tracker, .. }) = &self.leadership else { return };
         let now = self.started.elapsed();
+        let time = self.arguments.raft.cluster_time();
         let facts = |record: &NodeRecord| {
             let load = tracker.load(record.node).unwrap_or_default();
             let facts = NodeFacts {
@@ -178,6 +179,7 @@ impl WatcherState {
                 generation: record.generation,
                 drops: record.drops,
                 health: tracker.health(record.node, now),
+                mode: record.mode.at(time),
                 available_bytes: load.available_bytes,
                 writes: load.writes,
                 takes_chunks: !load.refuses_chunks,

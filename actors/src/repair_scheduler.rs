@@ -24,7 +24,7 @@ use dfs_core::repair::{
     plan,
 };
 use dfs_core::wire::membership::{CopyReason, Order, OrderMark, OrderOutcome, Receipt};
-use dfs_core::wire::metadata::Health;
+use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_transport::world::{OwnedTask, Scope};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -100,7 +100,7 @@ impl RepairHandle {
     /// Corrects receipts (results of repair orders) before they are written to the Raft log.
     ///
     /// A new copy may replace the copy of another node only if this leader considers that node dead, or if that node
-    /// has lost its data. Otherwise the returned receipt adds the new copy and replaces none.
+    /// is draining or has lost its data. Otherwise the returned receipt adds the new copy and replaces none.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
@@ -108,7 +108,7 @@ impl RepairHandle {
         self.seat.ask(|judged| RepairMessage::Judge(receipts, judged), deadline).await
     }
 
-    /// Returns the storage nodes that are alive, so that their copies allow `node` to delete its own ones. Returns none while
+    /// Returns the storage nodes that are alive and active, so that their copies allow `node` to delete its own ones. Returns none while
     /// repair copies chunks to `node`: it would have to repeat this.
     ///
     /// # Errors
@@ -294,11 +294,11 @@ impl RepairState {
 
     fn judge(&self, mut receipts: Vec<Receipt>) -> Vec<Receipt> {
         let nodes = self.progress.seen.as_ref().map(|seen| &seen.nodes);
-        let is_dead =
-            |node: NodeId| nodes.and_then(|nodes| nodes.get(&node)).is_some_and(|node| node.health == Health::Dead);
+        let leaves = |node: &NodeFacts| node.health == Health::Dead || !node.mode.stays();
+        let is_replaced = |node: NodeId| nodes.and_then(|nodes| nodes.get(&node)).is_some_and(leaves);
         for copy in receipts.iter_mut().filter_map(|receipt| receipt.copy.as_mut()) {
             if copy.reason != CopyReason::StoreLost {
-                copy.replaces = copy.replaces.filter(|replaced| is_dead(*replaced));
+                copy.replaces = copy.replaces.filter(|replaced| is_replaced(*replaced));
             }
         }
         receipts
@@ -307,7 +307,9 @@ impl RepairState {
     fn alive_without_copies_to(&self, node: NodeId) -> BTreeSet<NodeId> {
         let is_target = self.progress.leases.busy(node).takes > 0;
         let seen = self.progress.seen.iter().filter(|seen| seen.listened && !is_target);
-        let nodes = seen.flat_map(|seen| &seen.nodes).filter(|(_, facts)| facts.health == Health::Alive);
+        let nodes = seen
+            .flat_map(|seen| &seen.nodes)
+            .filter(|(_, facts)| facts.health == Health::Alive && facts.mode == NodeMode::Active);
         nodes.map(|(node, _)| *node).collect()
     }
 
@@ -365,7 +367,7 @@ impl RepairState {
 
 /// Returns true if the storage nodes have changed in a way that may allow more repairs.
 fn has_changed(before: &Observation, now: &Observation) -> bool {
-    let relevant = |facts: &NodeFacts| (facts.incarnation, facts.health, facts.takes_chunks);
+    let relevant = |facts: &NodeFacts| (facts.incarnation, facts.health, facts.mode, facts.takes_chunks);
     let nodes =
         |seen: &Observation| seen.nodes.iter().map(|(node, facts)| (*node, relevant(facts))).collect::<Vec<_>>();
     before.listened != now.listened || nodes(before) != nodes(now)

@@ -11,6 +11,7 @@ impl From<ClientError> for Failure {
         let exit = match &error {
             ClientError::ChunkUnreadable { .. } => Exit::Integrity,
             ClientError::Settings(_) | ClientError::Name(_) => Exit::Usage,
+            ClientError::Refused(Refusal::UnknownNode) => Exit::NotFound,
             ClientError::Bind(_) | ClientError::Stopped => Exit::Failure,
             other => match other.kind() {
                 ErrorKind::Unavailable => Exit::Unavailable,
@@ -49,6 +50,10 @@ fn hint(error: &ClientError) -> Option<String> {
         }
         ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
             "upload it again when nothing writes to it"
+        }
+        ClientError::Refused(Refusal::UnknownNode) => "`dfs-cli nodes` lists all nodes",
+        ClientError::Refused(Refusal::NodeNeeded { .. }) => {
+            "add a storage node first, or lower the setting replication"
         }
         ClientError::Refused(Refusal::Overloaded) => "try again later",
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",

@@ -79,6 +79,7 @@ pub fn storage_node(node: &StorageNodeInfo) -> Value {
         "chunks": node.load.map(|load| load.chunk_count),
         "pending_copies": node.load.map(|load| load.pending_copies),
         "unknown_chunks": node.load.map(|load| load.unknown_chunks),
+        "mode": node.mode.to_string(),
         "read_only": node.load.map(|load| load.refuses_chunks),
         "slow": node.slow,
     })

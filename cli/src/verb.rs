@@ -10,6 +10,7 @@ mod delete;
 mod demo;
 mod directory;
 mod download;
+mod fsck;
 mod list;
 mod man;
 mod meta;
@@ -49,14 +50,20 @@ pub enum Verb {
     Undelete(undelete::UndeleteArgs),
     /// Check every copy of files, and replace those that are damaged
     Verify(verify::VerifyArgs),
+    /// List the files that lack copies
+    Fsck(fsck::FsckArgs),
     /// Create a directory
     Mkdir(directory::MakeDirectoryArgs),
     /// Remove an empty directory
     Rmdir(directory::RemoveDirectoryArgs),
     /// Show the state of the cluster
     Status(status::StatusArgs),
-    /// Show the state of the nodes
+    /// Show the state of the nodes, or remove one
     Nodes(nodes::NodesArgs),
+    /// Move all data off a storage node
+    Drain(nodes::mode::DrainArgs),
+    /// Let a storage node be away for a while without repair
+    Maintenance(nodes::mode::MaintenanceArgs),
     /// Add, remove, back up and recover metadata nodes
     Meta(meta::MetaArgs),
     /// Show or change cluster-wide settings
@@ -96,6 +103,9 @@ impl Verb {
             Verb::Rmdir(arguments) => arguments.run(),
             Verb::Status(arguments) => arguments.run(),
             Verb::Nodes(arguments) => arguments.run(),
+            Verb::Fsck(arguments) => arguments.run(),
+            Verb::Drain(arguments) => arguments.run(),
+            Verb::Maintenance(arguments) => arguments.run(),
             Verb::Meta(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),
             Verb::Bench(arguments) => arguments.run(),

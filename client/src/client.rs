@@ -1,5 +1,7 @@
 //! The [`Client`], through which a program uses one cluster.
 
+mod administration;
+
 use crate::cluster::ClusterFile;
 use crate::copying::{self, CopiedFiles};
 use crate::download::{self, DownloadRequest, FileReader};
@@ -13,21 +15,17 @@ use crate::restoring::{self, Restoration};
 use crate::settings::ClientSettings;
 use crate::source::{FileSource, ReaderSource, Source};
 use crate::upload::{self, UploadRequest};
-use dfs_core::id::{FileId, GroupIndex, NodeId, RequestId, Role};
+use dfs_core::id::{FileId, GroupIndex, RequestId, Role};
 use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX, LOCATE_PAGE_MAX, METADATA_ATTEMPT_MS};
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
-use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::time::ClusterTime;
-use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ClusterStatus, ClusterSummary, CopyFile, DeleteFile,
-    DeleteFiles, DeletedPage, DescribeNode, EntryPage, ExtentList, FileAttributes, FileInfo, FileTarget, GroupPage,
-    Leadership, ListDeleted, ListEntry, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups,
-    MakeDirectory, MetadataNodeInfo, MoveName, MovedName, NodeDescription, NodeHealthHistory, NodeHistory, NodePage,
-    ReadBackup, RemoveDirectory, RemoveMetadataNode, Replace, ShowSettings, Splice, StatFile, StorageNodeInfo,
-    UploadList,
+    CopyFile, DeleteFile, DeleteFiles, DeletedPage, DescribeNode, EntryPage, ExtentList, FileAttributes, FileInfo,
+    FileTarget, GroupPage, Leadership, ListDeleted, ListEntry, ListExtents, ListFiles, ListLevel, ListUploads,
+    LocateGroups, MakeDirectory, MetadataNodeInfo, MoveName, MovedName, NodeDescription, RemoveDirectory, Replace,
+    Splice, StatFile, StorageNodeInfo, UploadList,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -431,76 +429,6 @@ impl Client {
         let limit = u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX);
         let request = LocateGroups { file, content, first, limit };
         self.0.leader.ask(&request, Subject::Version(file)).await
-    }
-
-    /// Returns all metadata nodes and storage nodes of the cluster.
-    pub async fn nodes(&self) -> Result<ClusterNodes, ClientError> {
-        let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new() };
-        let mut after: Option<NodeId> = None;
-        loop {
-            let page: NodePage = self.0.leader.ask(&ListNodes { after }, Subject::Cluster).await?;
-            nodes.metadata.extend(page.metadata);
-            nodes.storage.extend(page.storage);
-            let last = nodes.storage.last().map(|node| node.address.node);
-            if !page.more {
-                return Ok(nodes);
-            }
-            if last <= after {
-                return Err(ClientError::InvalidReply("a page of nodes does not follow the previous one"));
-            }
-            after = last;
-        }
-    }
-
-    /// Returns a summary of the state of the cluster. Needs a metadata leader; [`Client::who_leads`] works without one.
-    pub async fn status(&self) -> Result<ClusterSummary, ClientError> {
-        self.0.leader.ask(&ClusterStatus {}, Subject::Cluster).await
-    }
-
-    /// Returns the health changes of a storage node, such as from alive to dead, that the current metadata leader has
-    /// recorded.
-    pub async fn node_history(&self, node: NodeId) -> Result<NodeHealthHistory, ClientError> {
-        self.0.leader.ask(&NodeHistory { node }, Subject::Cluster).await
-    }
-
-    /// Returns the settings that apply to the whole cluster, such as the default number of copies.
-    pub async fn settings(&self) -> Result<ClusterSettings, ClientError> {
-        self.0.leader.ask(&ShowSettings {}, Subject::Cluster).await
-    }
-
-    /// Changes settings of the cluster. Either all changes take effect or none. Returns the new settings.
-    ///
-    /// # Errors
-    /// The new settings would contradict each other.
-    pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        self.0.leader.ask(&ChangeSettings { request, first_tried, changes }, Subject::Cluster).await
-    }
-
-    /// Adds a running metadata node to the cluster. It gets a vote when it has caught up.
-    ///
-    /// # Errors
-    /// The node does not respond at this address, or belongs to another cluster.
-    pub async fn add_metadata_node(&self, node: NodeAddress) -> Result<(), ClientError> {
-        self.0.leader.ask(&AddMetadataNode { node }, Subject::Cluster).await
-    }
-
-    /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
-    ///
-    /// # Errors
-    /// The other metadata nodes have no majority without it.
-    pub async fn remove_metadata_node(&self, node: NodeId) -> Result<(), ClientError> {
-        self.0.leader.ask(&RemoveMetadataNode { node }, Subject::Cluster).await
-    }
-
-    /// Returns the next part of a backup of the metadata. `position` is what the previous part contained, and absent for
-    /// a new backup. The bytes of all parts together are the backup file.
-    ///
-    /// # Errors
-    /// [`Refusal::BackupGone`] if the backup has to start again, because the
-    /// leader has changed or has written a new snapshot.
-    pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
-        self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }
 
     /// Asks any one metadata node for the leader and the members of the metadata cluster. Works even if there is no

@@ -2,6 +2,7 @@
 
 use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
+use dfs_core::id::ClusterIdentity;
 use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
@@ -20,8 +21,10 @@ use tokio::time::Instant;
 pub(crate) struct LeaderClient {
     leader: MetadataLeader,
     settings: ClientSettings,
-    /// The last known cluster time, and when it was requested. Cluster time is a clock that the metadata nodes share.
-    time: Mutex<Option<(ClusterTime, Instant)>>,
+    endpoint: Endpoint,
+    /// The last known cluster time, when it was requested, and the history of the metadata then. A recovery begins another
+    /// history, and advances the time.
+    time: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
 }
 
 impl LeaderClient {
@@ -30,7 +33,12 @@ impl LeaderClient {
             silence: Duration::from_millis(METADATA_ATTEMPT_MS),
             total: Duration::from_millis(METADATA_WORK_MS),
         };
-        LeaderClient { leader: MetadataLeader::new(endpoint, seeds, patience), settings, time: Mutex::default() }
+        LeaderClient {
+            leader: MetadataLeader::new(endpoint.clone(), seeds, patience),
+            endpoint,
+            settings,
+            time: Mutex::default(),
+        }
     }
 
     /// Sends a request to the metadata leader, and retries until the timeout from [`ClientSettings`]. Errors name the
@@ -46,13 +54,14 @@ impl LeaderClient {
     pub(crate) async fn time(&self) -> Result<ClusterTime, ClientError> {
         let now = Instant::now();
         let known = *self.time.lock();
-        if let Some((time, since)) = known
+        if let Some((time, since, cluster)) = known
+            && cluster == self.endpoint.cluster()
             && now.saturating_duration_since(since) < Duration::from_millis(CLUSTER_TIME_KEPT_MS)
         {
             return Ok(time);
         }
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
-        *self.time.lock() = Some((time, now));
+        *self.time.lock() = Some((time, now, self.endpoint.cluster()));
         Ok(time)
     }
 

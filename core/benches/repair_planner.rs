@@ -31,6 +31,7 @@ fn nodes() -> KnownNodes {
         incarnation: Incarnation(1),
         generation: 0,
         drops: 0,
+        mode: Default::default(),
         health: if node == DEAD { Health::Dead } else { Health::Alive },
         available_bytes: (1_u64 << 40) + (node << 30),
         writes: 0,

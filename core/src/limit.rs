@@ -101,6 +101,10 @@ pub const UPLOADS_CHECKED_AT_ONCE: usize = 256;
 pub const RECEIPTS_KEPT_MAX: u64 = 100_000;
 /// Maximum number of receipts or chunk groups that repair reads from the state at once.
 pub const REPAIR_PAGE_MAX: usize = 256;
+/// Maximum number of groups whose copies one request counts.
+pub const COUNTED_GROUPS_MAX: usize = 64;
+/// Maximum number of files that are named for one content that lacks copies.
+pub const NAMES_PER_CONTENT_MAX: usize = 8;
 
 /// Maximum number of chunk groups in the leader's list of groups that need repair. Groups that do not fit are found
 /// again by the next scan.
@@ -299,6 +303,7 @@ const _: () = {
     // A new request is never mistaken for an old retry.
     assert!(STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS < REQUEST_KEPT_MS / 2);
     // Pages of names and pages of checksums fit into one message.
+    assert!(COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * (NAME_BYTES_MAX + 64) < MESSAGE_BYTES_MAX);
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);
 };

@@ -18,7 +18,7 @@
 //! | groups | file, group | assigned storage nodes, checksums and copies of up to 16 chunks (`group`) |
 //! | nonces | nonce (random id of an upload) | the open upload |
 //! | open uploads | name | the files that they create, newest first |
-//! | nodes | node | latest process start, data directory, address |
+//! | nodes | node | latest process start, data directory, address, mode |
 //! | requests | request id | the result, which is kept for retries |
 //! | request order | number, from the oldest request | request id |
 //! | placed on | node, generation, file, group: this store of the node has copies of the group (`group_index`) | empty |
@@ -45,6 +45,7 @@
 
 mod command;
 mod copies;
+mod copy_count;
 mod directory;
 mod error;
 mod extent;
@@ -89,6 +90,7 @@ pub use command::{
     RecordCopies, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile, Tick, UncountCopies,
 };
 pub use copies::{KnownChunk, KnownPage, known_chunks};
+pub use copy_count::count_copies;
 pub use error::{DamagedRecord, MetadataError, StateError};
 pub use extent::list_extents;
 pub use group_facts::group_facts;
@@ -101,8 +103,8 @@ pub use listing::list;
 pub use open_upload::list_uploads;
 pub use proof::{check_reports, confirmed_copies, confirmed_receipts};
 pub use read::{
-    PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, nodes,
-    stat, time, token_secret,
+    PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, stat,
+    time, token_secret,
 };
 pub use receipt::receipts;
 pub use reclaim::{can_reclaim, expired_uploads, freed_blobs, listed_bytes};

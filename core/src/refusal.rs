@@ -188,6 +188,20 @@ pub enum Refusal {
     /// a new token.
     #[error("the token does not permit this request")]
     TokenInvalid,
+    /// The cluster has no storage node with this id.
+    #[error("there is no such storage node")]
+    UnknownNode,
+    /// An operator has removed this storage node from the cluster.
+    #[error("this storage node was removed from the cluster")]
+    NodeRemoved,
+    /// Without this storage node, too few would be left for the default number of copies.
+    #[error("{replication} copies need {replication} storage nodes, and only {left} would be left")]
+    NodeNeeded {
+        /// The default number of copies of each chunk.
+        replication: u8,
+        /// Number of other storage nodes that stay in the cluster.
+        left: u32,
+    },
 }
 
 impl Refusal {

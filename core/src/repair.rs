@@ -10,11 +10,14 @@
 //! reads from nor writes to a suspect node, but its copies stay live. So a silence of ten seconds moves no data. A new
 //! leader plans nothing until it has received heartbeats for `dead_after_ms`.
 //!
+//! Copies on a draining node are live, but are replaced like lost ones, after those. Copies on a dead node in maintenance are
+//! not replaced while their chunk has a write quorum of live ones.
+//!
 //! Repair only adds copies. Surplus ones are deleted when their node asks for it (`meta::surplus`). When a new copy is
 //! recorded, the record of the lost copy that it replaces is removed in the same log entry (`meta::receipt`).
 //!
 //! Excluded: clocks and randomness. The node for a new copy is derived from the chunk id, so that a new leader tends to
-//! plan the same copy as the previous one. Not implemented yet: failure domains, rebalancing and draining.
+//! plan the same copy as the previous one. Not implemented yet: failure domains and rebalancing.
 
 mod backlog;
 mod lease;
@@ -34,7 +37,7 @@ pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSche
 use crate::checksum::Digest;
 use crate::id::{ChunkId, Epoch, FileId, GroupIndex, Incarnation, NodeId};
 use crate::time::ClusterTime;
-use crate::wire::metadata::Health;
+use crate::wire::metadata::{Health, NodeMode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -60,6 +63,8 @@ pub struct NodeFacts {
     pub drops: u32,
     /// The health of the node, such as alive or dead.
     pub health: Health,
+    /// What an operator has decided about the node. A maintenance that is over is not shown.
+    pub mode: NodeMode,
     /// Bytes on the node's disk that are free for chunks.
     pub available_bytes: u64,
     /// Number of chunk writes in progress on the node.
@@ -128,6 +133,20 @@ pub struct CopyFacts {
 }
 
 impl CopyFacts {
+    /// Returns true if the copy is live, and its node is not draining.
+    #[must_use]
+    pub fn stays(&self, nodes: &KnownNodes) -> bool {
+        self.is_live(nodes) && nodes.get(&self.node).is_some_and(|node| node.mode.stays())
+    }
+
+    /// Returns true if the node of the copy is dead, but is expected back after its maintenance.
+    #[must_use]
+    pub fn returns(&self, nodes: &KnownNodes) -> bool {
+        let is_away =
+            |node: &NodeFacts| matches!((node.health, node.mode), (Health::Dead, NodeMode::Maintenance { .. }));
+        self.counts && nodes.get(&self.node).is_some_and(is_away)
+    }
+
     /// Returns true if the node of the copy is not dead and still has the data directory with the copy.
     #[must_use]
     pub fn is_live(&self, nodes: &KnownNodes) -> bool {
@@ -139,7 +158,11 @@ impl ChunkFacts {
     /// Returns the number of live copies of the chunk, as defined by [`CopyFacts::is_live`].
     #[must_use]
     pub fn live(&self, nodes: &KnownNodes) -> u32 {
-        u32::try_from(self.copies.iter().filter(|copy| copy.is_live(nodes)).count()).unwrap_or(u32::MAX)
+        self.count(|copy| copy.is_live(nodes))
+    }
+
+    fn count(&self, is: impl Fn(&CopyFacts) -> bool) -> u32 {
+        u32::try_from(self.copies.iter().filter(|copy| is(copy)).count()).unwrap_or(u32::MAX)
     }
 }
 

@@ -12,8 +12,9 @@ use dfs_actors::engine::raft::RaftHandle;
 use dfs_actors::heartbeat::HeartbeatMeter;
 use dfs_actors::namespace::NamespaceArguments;
 use dfs_actors::storage_node::StorageNode;
-use dfs_core::id::Role;
+use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::RepairSummary;
+use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_transport::endpoint::Rejection;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -190,6 +191,11 @@ async fn cluster(text: &mut MetricsText, namespace: &NamespaceArguments) {
     text.labelled(GAUGE, "dfs_metadata_backup_age_seconds", help, "", age);
     let states = [("alive", alive), ("suspect", suspect), ("dead", dead), ("unknown", unknown)];
     text.labelled(GAUGE, "dfs_storage_nodes", "Registered storage nodes.", "state", states);
+    let missed =
+        cluster.storage_troubled.iter().filter(|node| (node.health, node.mode) == (Health::Dead, NodeMode::Active));
+    let missed: Vec<String> = missed.map(|node| NodeName::storage(node.address.node).to_string()).collect();
+    let help = "1 for each storage node that is dead, unless it is draining or in maintenance.";
+    text.labelled(GAUGE, "dfs_storage_node_dead", help, "node", missed.iter().map(|node| (node.as_str(), 1)));
     text.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
     text.gauge("dfs_metadata_nodes_responding", "Metadata nodes that respond.", cluster.metadata_responding);
     text.gauge("dfs_files", "Committed files.", cluster.files);

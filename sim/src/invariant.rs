@@ -20,6 +20,7 @@ mod leader_completeness;
 mod log_matching;
 mod name_tree_is_consistent;
 mod one_content_per_record;
+mod quarantined_chunks_are_kept;
 mod repair_keeps_copies;
 mod requests_take_effect_once;
 mod state_agreement;
@@ -99,6 +100,7 @@ fn rules() -> Vec<Rule> {
         rule::<copies_are_accounted_for::CopiesAreAccountedFor>(),
         rule::<repair_keeps_copies::RepairKeepsCopies>(),
         rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
+        rule::<quarantined_chunks_are_kept::QuarantinedChunksAreKept>(),
         rule::<bounded_queues::BoundedQueues>(),
     ]
 }
@@ -135,7 +137,8 @@ impl Invariants {
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
             let records = node.records.values().filter(|record| record.condition != RecordCondition::Dead);
-            let useless = records.filter(|record| !is_used(id, &record.key));
+            let useless = records
+                .filter(|record| !is_used(id, &record.key) && !state.tables.is_quarantined(record.key.chunk.blob.file));
             for record in useless.filter(|record| !destroyed.contains(*id, &record.key)) {
                 garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
             }

@@ -24,6 +24,7 @@ mod life;
 mod linearizability;
 mod network;
 pub mod offload;
+mod operator;
 mod oracle;
 pub mod random;
 mod report;

@@ -10,17 +10,19 @@ use crate::fault::{Fault, FaultKind};
 use crate::final_checks::{check_every_file, wait_until_replicated};
 use crate::history::Outcome;
 use crate::inspect::InspectionDepth;
+use crate::operator;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
 use crate::story::space;
 use crate::swarm::RunPlan;
 use crate::test_cluster::{RECOVERS, TestCluster};
-use crate::verdict::{Failure, Verdict};
+use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
 use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_core::wire::metadata::NodeMode;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -46,6 +48,9 @@ const COMPOSE_PPM: u32 = 60_000;
 
 /// Probability that a user sends forged requests before an operation, in parts per million.
 const ATTACK_PPM: u32 = 10_000;
+
+/// Probability of a recovery or of a changed mode in a round, if the plan has them, in parts per million.
+const OPERATOR_PPM: u32 = 250_000;
 
 /// Probability that the space of deleted files is freed at the end of a run, in parts per million.
 const FREES_SPACE_PPM: u32 = 300_000;
@@ -161,6 +166,7 @@ async fn rounds(
         if random.chance(500_000) {
             cluster.snapshot(plan.victim)?;
         }
+        let changed = change_mode(judge, plan, random).await?;
         inject_faults(cluster, judge, plan.round(random)).await?;
         let healed = Instant::now();
         cluster.recover_all().await?;
@@ -174,6 +180,18 @@ async fn rounds(
         }
         cluster.until_whole(judge.user).await?;
         judge.shared.tally.recovery("round", healed.elapsed());
+        match changed {
+            Some((node, NodeMode::Draining)) if random.chance(500_000) => {
+                operator::replace_drained(cluster, judge, node).await?
+            }
+            Some((node, _)) => judge.user.client().set_node_mode(node.id, NodeMode::Active).await?,
+            None => {}
+        }
+        if plan.recovers_metadata && random.chance(OPERATOR_PPM) {
+            cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
+            let from_backup = plan.shape.metadata == 1 || random.chance(500_000);
+            operator::recover_older_metadata(cluster, judge, plan.metadata_node(random), from_backup, number).await?;
+        }
         let name = FileName::new(format!("probe/{number}"))?;
         if judge.upload(&name, random.within(0..=2 * u64::from(CHUNK_BYTES)), UploadMode::Plain).await?.outcome
             != Outcome::Done
@@ -191,6 +209,24 @@ async fn rounds(
         gate.is_closed.set(false);
     }
     Ok(())
+}
+
+/// Sometimes begins the drain or the maintenance of a storage node. Returns the node and its new mode.
+async fn change_mode(
+    judge: CheckedUser<'_>,
+    plan: &RunPlan,
+    random: &mut Random,
+) -> Result<Option<(NodeName, NodeMode)>, AnyError> {
+    if !plan.changes_modes || !random.chance(OPERATOR_PPM) {
+        return Ok(None);
+    }
+    let (client, node) = (judge.user.client(), plan.storage_node(random));
+    let status = client.status().await?;
+    let until = status.cluster_time.plus(Duration::from_secs(random.within(1..=120)));
+    let drains = plan.shape.storage > u64::from(status.replication) && random.chance(600_000);
+    let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
+    client.set_node_mode(node.id, mode).await?;
+    Ok(Some((node, mode)))
 }
 
 /// Changes how soon a silent storage node counts as suspect or dead, and reads the settings back. Both must succeed,

@@ -8,6 +8,7 @@ mod fault;
 mod metadata;
 mod nodes;
 mod operation;
+mod operator;
 mod repair;
 
 pub use nodes::Nodes;

@@ -14,6 +14,7 @@ mod interrupted;
 mod members;
 mod metadata;
 mod names;
+mod operators;
 mod repair;
 mod settings;
 pub mod space;
@@ -92,6 +93,7 @@ impl Story {
             settings::all(),
             disks::all(),
             space::all(),
+            operators::all(),
             stopping::all(),
             repair::all(),
             guards::all(),

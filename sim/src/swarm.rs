@@ -36,6 +36,10 @@ pub struct RunPlan {
     pub changes_settings: bool,
     /// True if the file systems of the storage nodes cannot free parts of a file.
     pub keeps_holes: bool,
+    /// True if the metadata cluster is sometimes lost and recovered between two rounds.
+    pub recovers_metadata: bool,
+    /// True if storage nodes are sometimes draining or in maintenance during a round.
+    pub changes_modes: bool,
     /// The kinds of faults that this run injects, each with its weight. A fault with twice the weight is twice as
     /// likely.
     kinds: Vec<(FaultKind, u64)>,
@@ -80,6 +84,8 @@ impl RunPlan {
             has_reader,
             changes_settings,
             keeps_holes,
+            recovers_metadata: random.chance(300_000),
+            changes_modes: random.chance(300_000),
             kinds,
             victim,
             metadata_victim,
@@ -138,7 +144,7 @@ impl RunPlan {
         Fault { kind, node, other }
     }
 
-    fn storage_node(&self, random: &mut Random) -> NodeName {
+    pub fn storage_node(&self, random: &mut Random) -> NodeName {
         NodeName { role: Role::Storage, id: NodeId(random.within(1..=self.shape.storage)) }
     }
 
@@ -147,7 +153,7 @@ impl RunPlan {
         if random.chance(500_000) { self.storage_node(random) } else { self.metadata_node(random) }
     }
 
-    fn metadata_node(&self, random: &mut Random) -> NodeName {
+    pub fn metadata_node(&self, random: &mut Random) -> NodeName {
         NodeName { role: Role::Metadata, id: NodeId(random.within(1..=self.shape.metadata)) }
     }
 }
@@ -162,6 +168,8 @@ impl fmt::Display for RunPlan {
         write!(f, "{}", if *has_reader { " (the first only reads), " } else { ", " })?;
         write!(f, "{}", if *changes_settings { "changing settings, " } else { "" })?;
         write!(f, "{}", if *keeps_holes { "disks that keep holes, " } else { "" })?;
+        write!(f, "{}", if self.recovers_metadata { "recoveries of the metadata, " } else { "" })?;
+        write!(f, "{}", if self.changes_modes { "drains and maintenance, " } else { "" })?;
         write!(f, "a snapshot after {snapshot_entries} entries, ")?;
         write!(f, "loss {} ppm, packets up to {} bytes, ", link.loss_ppm, link.udp_payload_max)?;
         write!(f, "up to {faults_max} faults per round, {victim} ")?;

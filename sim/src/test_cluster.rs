@@ -3,6 +3,8 @@
 //! A failure is excused if an injected fault explains it: for example, a node may end because its disk failed. Any
 //! other failure ends the run.
 
+mod recovery;
+
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
 use crate::disk::{CAPACITY_BYTES_DEFAULT, Crash, SimDisk};
 use crate::fault::{Fault, FaultKind};

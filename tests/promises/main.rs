@@ -21,6 +21,7 @@ mod peer;
 mod permissions;
 mod recovery;
 mod repair;
+mod retiring;
 mod security;
 mod slow;
 mod stopping;

@@ -14,7 +14,7 @@ use std::time::Duration;
 const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
 
 /// Starts a cluster that declares storage nodes dead after 5 s without a heartbeat.
-fn start_cluster(metadata: u16, storage: u16) -> Cluster {
+pub fn start_cluster(metadata: u16, storage: u16) -> Cluster {
     let cluster = Cluster::start(metadata, storage);
     let windows = ["heartbeat_interval_ms=500ms", "suspect_after_ms=2s", "dead_after_ms=5s"];
     cluster.run(&[&["settings", "set"][..], &windows].concat()).succeeds();

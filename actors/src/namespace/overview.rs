@@ -7,11 +7,11 @@ use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, NodeRecord, StateError};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::whole_milliseconds;
+use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    ClusterSummary, Health, ListNodes, MetadataNodeInfo, NodeHealthHistory, NodeHistory, NodePage, StorageNodeInfo,
-    UnhealthyNode,
+    ClusterSummary, CountCopies, CountedCopies, Health, ListNodes, MetadataNodeInfo, NodeHealthHistory, NodeHistory,
+    NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
 };
 use tokio::time::Instant;
 
@@ -45,6 +45,7 @@ impl NamespaceArguments {
             address: NodeAddress { node: record.node, address: record.address },
             incarnation: record.incarnation,
             store: record.store,
+            mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
             silent_ms: status.silent.map(whole_milliseconds),
             load: status.load,
@@ -60,10 +61,27 @@ impl NamespaceArguments {
 
     pub(super) async fn nodes(&self, request: ListNodes, deadline: Instant) -> Result<NodePage, Refusal> {
         let after = request.after;
-        let records = self.raft.read(move |view| meta::nodes(view, after, NODES_PAGE_MAX)).await?;
+        self.raft.read_index().await?;
+        let nodes = self.raft.storage_nodes();
+        let records: Vec<_> =
+            nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
         let more = records.len() == NODES_PAGE_MAX;
         let metadata = if after.is_none() { self.metadata_nodes() } else { Vec::new() };
         Ok(NodePage { metadata, storage: self.storage_nodes(records, deadline).await?, more })
+    }
+
+    /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
+    pub(super) async fn count_copies(&self, request: CountCopies, deadline: Instant) -> Result<CountedCopies, Refusal> {
+        self.raft.read_index().await?;
+        let counts = |node: &&NodeRecord| request.without.is_none() || node.mode.stays();
+        let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().filter(counts).cloned().collect();
+        let status = self.node_status(&nodes, deadline).await?;
+        if status.iter().any(|node| node.health == Health::Unknown) {
+            return Err(Refusal::Unavailable);
+        }
+        let alive = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
+        let alive = alive.map(|(record, _)| record.node).collect();
+        self.raft.read_local(move |view| meta::count_copies(view, request, &alive)).await
     }
 
     pub(super) async fn history(&self, request: NodeHistory, deadline: Instant) -> Result<NodeHealthHistory, Refusal> {
@@ -90,7 +108,7 @@ impl NamespaceArguments {
         let metadata = self.metadata_nodes();
         let registered: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let storage = self.node_status(&registered, deadline).await?;
-        let troubled = troubled(&registered, &storage);
+        let troubled = troubled(&registered, &storage, self.raft.cluster_time());
         let in_state = |health| count(storage.iter().filter(|node| node.health == health).count());
         let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
@@ -131,17 +149,20 @@ impl NamespaceArguments {
     }
 }
 
-/// Returns the storage nodes that are silent, slow or refuse chunks. Dead nodes come first.
-fn troubled(nodes: &[NodeRecord], status: &[NodeStatus]) -> Vec<UnhealthyNode> {
+/// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first.
+fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Vec<UnhealthyNode> {
     let describe = |(record, status): (&NodeRecord, &NodeStatus)| UnhealthyNode {
         address: NodeAddress { node: record.node, address: record.address },
         health: status.health,
+        mode: record.mode.at(now),
         changed: status.history.last().copied(),
         silent_ms: status.silent.map(whole_milliseconds),
         refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
         slow: status.slow,
     };
-    let is_well = |node: &UnhealthyNode| node.health == Health::Alive && !node.refuses_chunks && !node.slow;
+    let is_well = |node: &UnhealthyNode| {
+        (node.health, node.mode) == (Health::Alive, NodeMode::Active) && !node.refuses_chunks && !node.slow
+    };
     let mut troubled: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_well(node)).collect();
     let rank = |node: &UnhealthyNode| match node.health {
         Health::Dead => 0,

@@ -14,6 +14,7 @@ use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FreedBlobs, Heartbeat, HeartbeatReply, LateReport,
     Order, OrderTask, Receipt, Register, Registered, Report,
 };
+use dfs_core::wire::metadata::NodeMode;
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
 use tokio::time::Instant;
@@ -77,8 +78,12 @@ impl WatcherArguments {
         }
         let Register { boot, store, address, load, .. } = request;
         // If the same process registers again, nothing is written to the log.
-        let known =
-            self.raft.storage_nodes().get(node).filter(|known| known.boot == boot).map(|known| known.incarnation);
+        let known = self
+            .raft
+            .storage_nodes()
+            .get(node)
+            .filter(|known| known.boot == boot && known.mode != NodeMode::Removed)
+            .map(|known| known.incarnation);
         let incarnation = match known {
             Some(incarnation) => incarnation,
             None => self.raft.write(RegisterNode { node, boot, store, address }).await?,
@@ -107,7 +112,8 @@ impl WatcherArguments {
         // process has registered.
         match self.raft.storage_nodes().get(node) {
             Some(registered) if registered.incarnation > heartbeat.incarnation => {
-                return Err(Refusal::StaleIncarnation);
+                let is_removed = registered.mode == NodeMode::Removed;
+                return Err(if is_removed { Refusal::NodeRemoved } else { Refusal::StaleIncarnation });
             }
             Some(registered) if registered.incarnation == heartbeat.incarnation => {}
             _ => return Err(Refusal::Unavailable),

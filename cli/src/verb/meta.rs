@@ -90,8 +90,7 @@ impl MetaArgs {
                     async |_, client| {
                         let nodes = client.nodes().await?;
                         if !nodes.metadata.iter().any(|known| known.address.node == node.id) {
-                            return Err(Failure::new(Exit::NotFound, format_args!("there is no node {node}"))
-                                .hint("`dfs-cli nodes` lists all nodes"));
+                            return Err(super::nodes::no_such_node(node));
                         }
                         client.remove_metadata_node(node.id).await?;
                         note(format_args!("removed {node}; stop its process"));

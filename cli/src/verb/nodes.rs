@@ -1,8 +1,10 @@
 //! `nodes`: shows the state of all nodes, or one node in detail.
 
 mod detail;
+pub mod mode;
 
 use crate::connect::ClusterArgs;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::json;
 use crate::leaderless::{self, Leaderless};
@@ -10,25 +12,28 @@ use crate::moment::span_ms;
 use crate::output::show;
 use crate::runtime::run_with_client;
 use crate::table::Table;
-use clap::Args;
+use clap::{Args, Subcommand};
 use detail::Detail;
 use dfs_client::ClusterNodes;
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
+use dfs_core::wire::metadata::{MetadataNodeInfo, NodeMode, StorageNodeInfo};
 use serde_json::json;
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli nodes
   dfs-cli nodes storage-2
+  dfs-cli nodes remove storage-4
   dfs-cli nodes --json | jq '.storage[] | select(.state != \"alive\")'
 
 Without a metadata leader it shows which metadata nodes respond, and exits with code 5.";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct NodesArgs {
+    #[command(subcommand)]
+    verb: Option<NodesVerb>,
     /// Node to show in detail, such as storage-2
     node: Option<NodeName>,
     /// Print JSON (described in docs/JSON.md)
@@ -38,8 +43,24 @@ pub struct NodesArgs {
     cluster: ClusterArgs,
 }
 
+#[derive(Debug, Subcommand)]
+enum NodesVerb {
+    /// Remove a dead or drained storage node from the cluster
+    Remove(mode::RemoveArgs),
+    /// Use a storage node again after a removal, a drain or maintenance
+    Activate(mode::ActivateArgs),
+}
+
 impl NodesArgs {
     pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            Some(NodesVerb::Remove(arguments)) => arguments.run(),
+            Some(NodesVerb::Activate(arguments)) => arguments.run(),
+            None => self.show(),
+        }
+    }
+
+    fn show(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.looking_client(world),
             async |_, client| {
@@ -63,6 +84,10 @@ impl NodesArgs {
             },
         )
     }
+}
+
+pub fn no_such_node(node: NodeName) -> Failure {
+    Failure::new(Exit::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
 }
 
 fn or_unknown<T: ToString>(value: Option<T>) -> String {
@@ -114,7 +139,8 @@ fn role(node: &MetadataNodeInfo) -> &'static str {
 fn state(node: &StorageNodeInfo) -> String {
     let read_only = if node.load.is_some_and(|load| load.refuses_chunks) { ", read-only" } else { "" };
     let slow = if node.slow { ", slow" } else { "" };
-    format!("{}{read_only}{slow}", node.health)
+    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
+    format!("{}{mode}{read_only}{slow}", node.health)
 }
 
 #[cfg(test)]
@@ -148,6 +174,7 @@ pub mod tests {
             incarnation: Incarnation(4),
             store: StoreId(1),
             health: Health::Unknown,
+            mode: NodeMode::Active,
             silent_ms: None,
             load: None,
             slow_for: Vec::new(),

@@ -12,9 +12,9 @@ use clap::Args;
 use dfs_core::id::NodeName;
 use dfs_core::repair::RepairSummary;
 use dfs_core::settings::SettingKey;
-use dfs_core::time::whole_milliseconds;
+use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::unit::{ByteCount, Milliseconds};
-use dfs_core::wire::metadata::{ClusterSummary, Health, MetadataNodeInfo, UnhealthyNode};
+use dfs_core::wire::metadata::{ClusterSummary, Health, MetadataNodeInfo, NodeMode, UnhealthyNode};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -153,7 +153,7 @@ fn storage(summary: &ClusterSummary) -> String {
         }
     }
     for node in &summary.storage_troubled {
-        text += &format!("\n{} is {}", NodeName::storage(node.address.node), condition(node));
+        text += &format!("\n{} is {}", NodeName::storage(node.address.node), condition(node, summary.cluster_time));
     }
     match summary.storage_troubled_more {
         0 => text,
@@ -162,13 +162,18 @@ fn storage(summary: &ClusterSummary) -> String {
 }
 
 /// Describes what is wrong with a storage node, and how the leader knows.
-fn condition(node: &UnhealthyNode) -> String {
+fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     let mut text = node.health.to_string();
     if let (Health::Suspect | Health::Dead, Some(change)) = (node.health, node.changed) {
         text += &format!(": {}", change.cause);
     }
     if let (Health::Suspect | Health::Dead, Some(silent_ms)) = (node.health, node.silent_ms) {
         text += &format!("; last heartbeat {} ago", span_ms(silent_ms));
+    }
+    match node.mode {
+        NodeMode::Active => {}
+        NodeMode::Maintenance { until } => text += &format!("; in maintenance for another {}", span(until.since(now))),
+        mode => text += &format!("; {mode}"),
     }
     if node.refuses_chunks {
         text += "; read-only because its disk is full or failed";
@@ -192,6 +197,9 @@ fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> String
     };
     if repair.chunks_below == 0 {
         return match repair.swept {
+            Some(_) if repair.copies_under_way > 0 => {
+                format!("moving {}; {scan}", count(repair.copies_under_way, "copy", "copies"))
+            }
             Some(_) if pending_copies > 0 => format!("waiting for the pending copies; {scan}"),
             Some(_) => format!("nothing to do; {scan}"),
             None => format!("unknown: {scan}"),
@@ -224,6 +232,7 @@ fn json(summary: &ClusterSummary) -> Value {
             "state_for_ms": node.changed.map(|change| whole_milliseconds(summary.cluster_time.since(change.at))),
             "cause": node.changed.map(|change| change.cause.to_string()),
             "last_contact_ms": node.silent_ms,
+            "mode": node.mode.to_string(),
             "read_only": node.refuses_chunks,
             "slow": node.slow,
         })
@@ -319,6 +328,7 @@ mod tests {
             cause: HealthCause::Silence { silent_ms: 30_100 },
         };
         let dead = UnhealthyNode {
+            mode: NodeMode::Active,
             address: at(2, 7102),
             health: Health::Dead,
             changed: Some(died),
@@ -327,6 +337,7 @@ mod tests {
             slow: false,
         };
         let full = UnhealthyNode {
+            mode: NodeMode::Active,
             address: at(4, 7104),
             health: Health::Alive,
             changed: None,

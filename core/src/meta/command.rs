@@ -23,7 +23,7 @@ use crate::wire;
 use crate::wire::membership::{DroppedCopies, InventoryRecord, LateReport, Receipt};
 use crate::wire::metadata::{
     AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, FileInfo,
-    FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, ResumeUpload,
+    FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, ResumeUpload, SetNodeMode,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -105,6 +105,7 @@ commands! {
     DeleteFiles    => Vec<FileId>,     removal::delete_listed;
     ReserveIds     => ReservedIds,     small_file::reserve;
     StoreSmallFile => FileInfo,        small_file::store;
+    SetNodeMode    => (),              membership::set_mode;
 }
 
 /// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
@@ -334,6 +335,7 @@ impl Command {
             Command::MakeDirectory(request) => (request.request, request.first_tried),
             Command::RemoveDirectory(request) => (request.request, request.first_tried),
             Command::CopyFile(request) => (request.request, request.first_tried),
+            Command::SetNodeMode(request) => (request.request, request.first_tried),
             _ => return self.run(tx),
         };
         match request::kept(tx, id, first_tried)? {
@@ -385,6 +387,9 @@ impl fmt::Display for Command {
             Command::ChangeSettings(request) => {
                 write!(f, "change settings (request {}):", request.request)?;
                 request.changes.iter().try_for_each(|change| write!(f, " {}={}", change.key, change.value))
+            }
+            Command::SetNodeMode(SetNodeMode { request, node, mode, .. }) => {
+                write!(f, "set node {node} to {mode} (request {request})")
             }
             Command::ResumeUpload(request) => {
                 write!(f, "resume {:?} (nonce {})", request.name.as_str(), request.nonce)

@@ -217,7 +217,7 @@ pub fn is_used(view: &dyn StateReader, content: FileId) -> Result<bool, StateErr
 }
 
 /// Returns the files that have extents of this content, the newest first, beginning with `first`.
-fn users(view: &dyn StateReader, content: FileId, first: FileId, limit: usize) -> Result<Vec<FileId>, StateError> {
+pub fn users(view: &dyn StateReader, content: FileId, first: FileId, limit: usize) -> Result<Vec<FileId>, StateError> {
     let (first, end) = (key::used_by(content, first), key::used_by(content, FileId(0)));
     let pairs = view.scan(Bound::Included(&first), Bound::Included(&end), limit)?;
     let user = |(own, _): &(Vec<u8>, Vec<u8>)| Some(key::parse_used_by(own)?.1);

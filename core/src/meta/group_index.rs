@@ -52,6 +52,7 @@ pub fn scan_groups(
     let mut pairs = Pairs::new();
     for Range { start, end } in key_ranges(view, scan.range)? {
         let start = match &scan.after {
+            Some(ScanCursor(after)) if *after >= end => continue,
             Some(ScanCursor(after)) if *after >= start => Bound::Excluded(&after[..]),
             _ => Bound::Included(&start[..]),
         };

@@ -37,7 +37,7 @@ enum Verdict {
     Undecided,
     /// No file can ever use the chunk.
     Garbage,
-    /// The id was not given out in this history of the metadata.
+    /// The chunk may belong to a file of another history of the metadata.
     Unknown,
 }
 
@@ -106,8 +106,10 @@ impl Search<'_> {
         }
         let is_open = match record.state {
             FileState::Open(_) => true,
-            // Abandoned uploads may have been committed after the backup. Freed content is deleted through its list.
-            FileState::Abandoned | FileState::Freed => return Ok(Verdict::Keep),
+            // Abandoned uploads may have been committed after the backup.
+            FileState::Abandoned => return Ok(Verdict::Unknown),
+            // Freed content is deleted through its list.
+            FileState::Freed => return Ok(Verdict::Keep),
             _ => false,
         };
         let place = (blob.file, index.group());

@@ -3,11 +3,11 @@
 use super::error::MetadataError;
 use super::record::{ClusterRecord, NodeRecord};
 use super::transaction::Transaction;
-use super::{Initialise, RegisterNode, key};
+use super::{Initialise, RegisterNode, all_nodes, key};
 use crate::id::Incarnation;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
-use crate::wire::metadata::ChangeSettings;
+use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
 use std::collections::BTreeSet;
 
 /// Creates the cluster. Repeating the command changes nothing.
@@ -44,6 +44,9 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
 pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
     let RegisterNode { node, boot, store, address } = *command;
     let known = tx.node(node)?;
+    if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed && known.store == store) {
+        return Err(Refusal::NodeRemoved.into());
+    }
     if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
         return Ok(known.incarnation);
     }
@@ -54,12 +57,40 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
             tx.counters.losses += u64::from(is_another);
             (known.incarnation.0 + 1, known.generation + u32::from(is_another))
         }
-        None => {
-            tx.counters.storage_nodes += 1;
-            (1, 0)
-        }
+        None => (1, 0),
     };
+    let mode = known.map(|known| known.mode).filter(|mode| *mode != NodeMode::Removed);
+    tx.counters.storage_nodes += u64::from(mode.is_none());
+    let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
-    tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops });
+    tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode });
     Ok(incarnation)
+}
+
+/// Changes the mode of a storage node. A removal works like a replaced store: all copies stop counting, and reports of the
+/// running process are refused. It deletes nothing, so a removed node can be made active again.
+pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), MetadataError> {
+    let SetNodeMode { node, mode, .. } = *command;
+    let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
+    if record.mode.stays() && !mode.stays() {
+        let replication = tx.cluster()?.settings.replication;
+        let left = all_nodes(&tx.state)?.iter().filter(|other| other.node != node && other.mode.stays()).count();
+        if left < usize::from(replication) {
+            return Err(Refusal::NodeNeeded { replication, left: u32::try_from(left).unwrap_or(u32::MAX) }.into());
+        }
+    }
+    match (record.mode, mode) {
+        (NodeMode::Removed, NodeMode::Removed) => {}
+        (NodeMode::Removed, NodeMode::Active) => tx.counters.storage_nodes += 1,
+        (NodeMode::Removed, _) => return Err(Refusal::NodeRemoved.into()),
+        (_, NodeMode::Removed) => {
+            record.generation += 1;
+            record.incarnation.0 += 1;
+            tx.counters.storage_nodes -= 1;
+            tx.counters.losses += 1;
+        }
+        _ => {}
+    }
+    tx.put(key::node(node), &NodeRecord { mode, ..record });
+    Ok(())
 }

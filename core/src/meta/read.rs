@@ -10,7 +10,7 @@ use super::transaction::Transaction;
 use super::view::{StateReader, scan_table};
 use super::{Allocation, CreatedUpload, key, removal, report, tree, upload, version};
 use crate::id::{BlobId, ClusterIdentity, GroupIndex, NodeId};
-use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX, NODES_PAGE_MAX, STATE_TIME_BEHIND_MAX_MS};
+use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX, STATE_TIME_BEHIND_MAX_MS};
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::time::ClusterTime;
@@ -150,13 +150,6 @@ pub fn allocation_state(
 /// Returns the record of a storage node, or `None` if the node has never registered.
 pub fn node(view: &dyn StateReader, node: NodeId) -> Result<Option<NodeRecord>, StateError> {
     read(view, &key::node(node))
-}
-
-/// Returns the records of the storage nodes whose ids are higher than `after`, ordered by id: at most `limit`, and at
-/// most [`NODES_PAGE_MAX`].
-pub fn nodes(view: &dyn StateReader, after: Option<NodeId>, limit: usize) -> Result<Vec<NodeRecord>, StateError> {
-    let pairs = scan_table(view, key::NODE, after.map(key::node), limit.min(NODES_PAGE_MAX))?;
-    pairs.iter().map(|(key, value)| Ok(NodeRecord::from_bytes(key, value)?)).collect()
 }
 
 /// Returns the records of all storage nodes, ordered by id.

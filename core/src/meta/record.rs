@@ -22,14 +22,14 @@ use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::CopyReason;
-use crate::wire::metadata::{FileAttributes, FileInfo, RemovalReason, Splice};
+use crate::wire::metadata::{FileAttributes, FileInfo, NodeMode, RemovalReason, Splice};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The version byte of every record that this build writes.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 
 /// A record that can be stored at a key of the metadata state.
 pub trait Record: Serialize + DeserializeOwned {
@@ -391,6 +391,8 @@ pub struct NodeRecord {
     /// How often the node was permitted to delete surplus copies. Receipts of copies to this node that were ordered before
     /// no longer count.
     pub drops: u32,
+    /// What an operator has decided about the node. A removed node keeps its record, so that its generation never repeats.
+    pub mode: NodeMode,
 }
 
 /// The result of an administrative request, which is kept for retries.

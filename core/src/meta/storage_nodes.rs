@@ -4,8 +4,9 @@ use super::error::StateError;
 use super::record::NodeRecord;
 use super::view::{StateOverlay, StateReader};
 use super::{all_nodes, key, token_secret};
-use crate::id::NodeId;
+use crate::id::{NodeId, StoreId};
 use crate::token::{StoreKey, TokenSecret};
+use crate::wire::metadata::NodeMode;
 use std::collections::BTreeMap;
 
 /// All storage nodes that are registered in a metadata state, and their keys.
@@ -39,9 +40,9 @@ impl StorageNodes {
         self.records.get(&node)
     }
 
-    /// Returns the records of all storage nodes, ordered by id.
+    /// Returns the records of all storage nodes that are not removed, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &NodeRecord> {
-        self.records.values()
+        self.records.values().filter(|record| record.mode != NodeMode::Removed)
     }
 
     /// Returns the key with which metadata leaders sign what clients bring back to them, or `None` if the cluster is not
@@ -54,6 +55,8 @@ impl StorageNodes {
     /// Returns the key of a storage node with its current data directory, or `None` if the node has never registered.
     #[must_use]
     pub fn key(&self, node: NodeId) -> Option<StoreKey> {
-        Some(self.secret?.key(node, self.get(node)?.store))
+        let NodeRecord { store, mode, .. } = *self.get(node)?;
+        // A removed node gets a key that it does not know, so that it cannot prove copies any more.
+        Some(self.secret?.key(node, if mode == NodeMode::Removed { StoreId(!store.0) } else { store }))
     }
 }

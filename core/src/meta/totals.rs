@@ -20,7 +20,7 @@ pub struct Counters {
     pub file_bytes: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
-    /// Number of storage nodes that have ever registered.
+    /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
     /// Number of administrative requests whose results are kept for retries.
     pub requests: u64,

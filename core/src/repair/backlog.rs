@@ -16,7 +16,7 @@ use std::time::Duration;
 /// with the copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupNeeds {
-    /// The lowest number of live copies among the chunks that miss copies but have at least one live copy. Absent if
+    /// The lowest number of live copies among the chunks that need new copies and have at least one live copy. Absent if
     /// there is no such chunk.
     pub fewest_live: Option<u32>,
     /// Number of chunks in the group with fewer live copies than they should have.
@@ -42,7 +42,7 @@ impl GroupNeeds {
     /// Returns true if the group has missing copies, or copies to check.
     #[must_use]
     pub fn is_needy(&self) -> bool {
-        self.chunks_below > 0 || self.unverified || self.removed_without_copy
+        self.chunks_below > 0 || self.fewest_live.is_some() || self.unverified || self.removed_without_copy
     }
 
     fn rank(&self, stuck: bool) -> Urgency {
@@ -92,10 +92,11 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
             if live == 0 {
                 assessment.chunks_unavailable += 1;
             } else {
-                let fewest = assessment.fewest_live.map_or(live, |fewest| fewest.min(live));
-                assessment.fewest_live = Some(fewest);
                 assessment.bytes_to_copy += bytes;
             }
+        }
+        if live > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
+            assessment.fewest_live = Some(assessment.fewest_live.map_or(live, |fewest| fewest.min(live)));
         }
         let mut live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
         let touched = live.clone().any(|copy| copy.verified);

@@ -8,6 +8,7 @@ use crate::limit::{
     REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
 };
 use crate::placement::{self, PlacementCandidate};
+use crate::settings::write_quorum;
 use crate::time::ClusterTime;
 use crate::wire::membership::{CopyOrder, CopyReason, OrderTask};
 use crate::wire::metadata::Health;
@@ -72,13 +73,15 @@ pub enum WaitReason {
     ClusterBusy,
     /// The missing copies are already being made.
     UnderWay,
+    /// The missing copies are on nodes that are away for maintenance.
+    Maintenance,
 }
 
 impl WaitReason {
-    /// Returns true if no node can send a copy, or none can receive it. This may last until a node recovers or joins.
+    /// Returns true if the wait may last until a node recovers, joins or changes its mode.
     #[must_use]
     pub fn is_stuck(self) -> bool {
-        matches!(self, WaitReason::NoCopyLeft | WaitReason::NoSource | WaitReason::NoTarget)
+        matches!(self, WaitReason::NoCopyLeft | WaitReason::NoSource | WaitReason::NoTarget | WaitReason::Maintenance)
     }
 
     /// Returns true if the copy can be planned as soon as another one has finished.
@@ -101,6 +104,7 @@ impl fmt::Display for WaitReason {
             WaitReason::TargetsBusy => "the nodes that could take a copy are at their limit",
             WaitReason::ClusterBusy => "the cluster is at its limit of concurrent copies",
             WaitReason::UnderWay => "copies are in progress",
+            WaitReason::Maintenance => "a node with a copy is in maintenance",
         })
     }
 }
@@ -178,20 +182,24 @@ fn need<'g>(
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
     let live = chunk.live(situation.nodes);
-    let missing = u32::from(group.replication).saturating_sub(live);
+    let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(situation.nodes)));
     let removed = group.purpose == FileStatus::Removed;
     if missing == 0 || removed && live == 0 {
         return None;
     }
     let made = |node: NodeId| chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(situation.nodes));
     let under_way = leases.of_chunk(chunk.chunk, chunk.epoch).filter(|(target, _)| !made(*target)).count();
-    let unplanned = missing.saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
+    let has_quorum = live >= u32::from(write_quorum(group.replication));
+    let returning = chunk.count(|copy| has_quorum && copy.returns(situation.nodes));
+    let unplanned = missing.saturating_sub(returning).saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
     let wait = if !situation.listened {
         Some(WaitReason::Listening)
     } else if is_moving(group.purpose, situation.time) {
         Some(WaitReason::UploadUnderWay)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
+    } else if missing <= returning {
+        Some(WaitReason::Maintenance)
     } else if unplanned == 0 {
         Some(WaitReason::UnderWay)
     } else if is_left_to_primary(chunk, since, situation) {
@@ -214,7 +222,7 @@ fn is_moving(purpose: FileStatus, time: ClusterTime) -> bool {
 /// Returns true if the chunk has lost no copy and its primary may still be making the missing ones. This is assumed for
 /// [`PENDING_COPY_LEASE_MS`] after `since`, when the missing copies were first found.
 fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterView<'_>) -> bool {
-    chunk.copies.iter().all(|copy| copy.is_live(situation.nodes))
+    chunk.copies.iter().all(|copy| copy.stays(situation.nodes))
         && situation.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
 }
 
@@ -288,6 +296,7 @@ fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
         let available_bytes = facts.available_bytes.saturating_sub(busy.taken_bytes);
         let is_fit = facts.health == Health::Alive
             && facts.takes_chunks
+            && facts.mode.stays()
             && available_bytes >= u64::from(chunk.length)
             && !excluded.contains(&node);
         are_all_unfit &= !is_fit;
@@ -313,8 +322,11 @@ fn seed(chunk: &ChunkFacts) -> u64 {
 /// copies that are already replaced by an order in progress.
 fn replaced(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> (Option<NodeId>, CopyReason) {
     let named = |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
-    let lost = chunk.copies.iter().filter(|copy| !copy.is_live(situation.nodes) && !named(copy.node));
-    match lost.min_by_key(|copy| (!copy.counts, copy.node)) {
+    let lost = chunk.copies.iter().filter(|copy| !copy.stays(situation.nodes) && !named(copy.node));
+    match lost
+        .min_by_key(|copy| (copy.returns(situation.nodes), copy.is_live(situation.nodes), !copy.counts, copy.node))
+    {
+        Some(copy) if copy.is_live(situation.nodes) => (Some(copy.node), CopyReason::Drain),
         Some(copy) if copy.counts => (Some(copy.node), CopyReason::NodeDead),
         Some(copy) => (Some(copy.node), CopyReason::StoreLost),
         None => (None, CopyReason::TooFew),

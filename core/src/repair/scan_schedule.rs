@@ -11,13 +11,14 @@ use super::KnownNodes;
 use crate::id::NodeId;
 use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
 use crate::wire::metadata::Health;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The groups of chunks that one scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScanRange {
-    /// The groups that have copies on this node. It is dead.
+    /// The groups that have copies on this node. It is dead or draining.
     OnNode(NodeId),
     /// The groups that have copies in data directories that their nodes have replaced.
     OnReplacedStores,
@@ -37,7 +38,7 @@ pub enum RecordedNeed {
 }
 
 /// A position in a scan: the last key that was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanCursor(pub Vec<u8>);
 
 /// The page of chunk groups that the leader reads next from the metadata.
@@ -91,21 +92,20 @@ impl Default for ScanSchedule {
 }
 
 impl ScanSchedule {
-    /// Schedules scans for nodes that have died or registered with another data directory since the last call.
+    /// Schedules scans for nodes that have died, begun to drain, registered with another data directory or were removed since
+    /// the last call.
     pub fn observe(&mut self, nodes: &KnownNodes) {
-        for (node, facts) in nodes {
-            let range = ScanRange::OnNode(*node);
-            if facts.health == Health::Dead {
-                self.scans.entry(range).or_default();
-            } else {
-                self.scans.remove(&range);
-            }
-            let before = self.generations.insert(*node, facts.generation);
-            if before.is_some_and(|before| before != facts.generation) {
-                let number = self.scans.get(&ScanRange::OnReplacedStores).map_or(0, |scan| scan.number + 1);
-                self.scans.insert(ScanRange::OnReplacedStores, ScanProgress { number, ..ScanProgress::default() });
-            }
+        let loses_copies =
+            |node: &NodeId| nodes.get(node).is_some_and(|node| node.health == Health::Dead || !node.mode.stays());
+        self.scans.retain(|range, _| !matches!(range, ScanRange::OnNode(node) if !loses_copies(node)));
+        for node in nodes.keys().filter(|node| loses_copies(node)) {
+            self.scans.entry(ScanRange::OnNode(*node)).or_default();
         }
+        if self.generations.iter().any(|(node, before)| nodes.get(node).is_none_or(|node| node.generation != *before)) {
+            let number = self.scans.get(&ScanRange::OnReplacedStores).map_or(0, |scan| scan.number + 1);
+            self.scans.insert(ScanRange::OnReplacedStores, ScanProgress { number, ..ScanProgress::default() });
+        }
+        self.generations = nodes.iter().map(|(node, facts)| (*node, facts.generation)).collect();
     }
 
     /// Returns true if a scan that finds missing copies has never reached its end. The caller then reads the next page

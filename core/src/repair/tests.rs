@@ -20,6 +20,7 @@ fn alive() -> NodeFacts {
         incarnation: Incarnation(1),
         generation: 0,
         drops: 0,
+        mode: Default::default(),
         health: Health::Alive,
         available_bytes: 1 << 40,
         writes: 0,

@@ -174,7 +174,7 @@ pub struct CheckedInventory {
     pub unverified: Vec<u32>,
     /// The copies that the metadata counts on this node, but that are not in `records`.
     pub missing: Vec<InventoryRecord>,
-    /// Number of chunks whose ids this history of the metadata has not given out. They are kept.
+    /// Number of chunks that may belong to files of another history of the metadata. They are kept.
     pub unknown: u32,
     /// True if a later inventory can find more, because the leader could not look for surplus copies, or small files may still be
     /// stored with some of the chunks.
@@ -293,6 +293,8 @@ pub enum CopyReason {
     TooFew,
     /// Nothing was copied: the node has found the chunk on its disk.
     Found,
+    /// A storage node with a copy of the chunk is draining.
+    Drain,
 }
 
 impl OrderMark {

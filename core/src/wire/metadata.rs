@@ -10,6 +10,7 @@ mod directory;
 mod file;
 mod forward;
 mod listing;
+mod operation;
 mod resume;
 mod upload;
 
@@ -19,5 +20,6 @@ pub use directory::*;
 pub use file::*;
 pub use forward::*;
 pub use listing::*;
+pub use operation::*;
 pub use resume::*;
 pub use upload::*;

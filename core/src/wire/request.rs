@@ -53,6 +53,8 @@ crate::requests! {
         30 delete_files    DeleteFiles     => Vec<FileId>      [Client, Metadata];
         31 prepare_file    PrepareFile     => PreparedFile     [Client, Metadata];
         32 store_file      StoreFile       => FileInfo         [Client, Metadata];
+        33 set_node_mode   SetNodeMode     => ()               [Client, Metadata];
+        34 count_copies    CountCopies     => CountedCopies    [Client, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -42,9 +42,9 @@ impl Member {
     }
 
     /// Recovers the metadata cluster on this node, which must not be running. `lost` are the nodes without their disks.
-    pub async fn recover_metadata(&mut self, lost: BTreeSet<NodeId>) -> Result<(), AnyError> {
+    pub async fn recover_metadata(&mut self, source: RecoverySource, lost: BTreeSet<NodeId>) -> Result<(), AnyError> {
         let environment = self.boot();
-        let recovered = dfs_nodes::recover(&self.settings, environment, RecoverySource::Own, lost).await;
+        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost).await;
         self.machine.crash(Crash::Process, || {});
         recovered??;
         Ok(())

@@ -40,7 +40,7 @@ impl FileContent {
     /// Reads into `buffer` and returns the number of bytes that were read. That is less than the buffer's size at the
     /// end of the file.
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
-        read_pages(&self.written, self.length, offset, buffer, Cow::Borrowed)
+        read_pages(&self.written, self.length, offset, buffer, |page| Cow::Borrowed(page.bytes()))
     }
 
     /// Like [`FileContent::read`], but reads the synced content, without flipped bits.
@@ -240,7 +240,7 @@ fn read_pages<'p>(
     length: u64,
     offset: u64,
     buffer: &mut [u8],
-    view: impl Fn(&'p FilePage) -> Cow<'p, FilePage>,
+    view: impl Fn(&'p FilePage) -> Cow<'p, [u8]>,
 ) -> usize {
     let available = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
     let mut done = 0;
@@ -249,7 +249,7 @@ fn read_pages<'p>(
         let within = (at % PAGE_BYTES) as usize;
         let count = (PAGE_BYTES as usize - within).min(available - done);
         let page = view(page_or_zeroes(pages, at / PAGE_BYTES));
-        buffer[done..done + count].copy_from_slice(&page.bytes()[within..within + count]);
+        buffer[done..done + count].copy_from_slice(&page[within..within + count]);
         done += count;
     }
     done

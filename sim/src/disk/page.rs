@@ -51,12 +51,12 @@ impl FilePage {
     }
 
     /// Returns the page as it was written, without flipped bits.
-    pub fn as_written(&self) -> Cow<'_, FilePage> {
-        let mut page = Cow::Borrowed(self);
+    pub fn as_written(&self) -> Cow<'_, [u8]> {
+        let mut bytes = Cow::Borrowed(&self.bytes[..]);
         for (byte, bit) in self.flipped_bits() {
-            page.to_mut().flip(byte, bit);
+            bytes.to_mut()[byte] ^= 1 << bit;
         }
-        page
+        bytes
     }
 
     /// Returns the result of an interrupted write of `new` to this page: each sector has either the old or the new

@@ -6,19 +6,21 @@
 use dfs_actors::engine::key_value::{KeyValueView, pages};
 use dfs_core::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
 use dfs_core::meta::inspect::{
-    Counters, DirectoryRecord, ExtentRecord, FileRecord, FreedContent, GroupRecord, ReceiptRecord, RequestRecord,
-    StateRecord, record,
+    Counters, DirectoryRecord, ExtentRecord, FileRecord, FileState, FreedContent, GroupRecord, ReceiptRecord,
+    RequestRecord, StateRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
 use dfs_core::repair::RecordedNeed;
 use dfs_core::time::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateTables {
     pub counters: Counters,
+    /// The file ids that recoveries of the metadata have skipped.
+    pub skipped: Vec<Range<FileId>>,
     /// File ids by parent directory and name.
     pub file_entries: BTreeMap<(DirectoryId, String), FileId>,
     /// Directory ids by parent directory and name.
@@ -86,10 +88,19 @@ impl TableReader {
 }
 
 impl StateTables {
+    /// True if the chunks of this file may belong to a file that a recovery of the metadata has lost.
+    pub fn is_quarantined(&self, file: FileId) -> bool {
+        match self.files.get(&file) {
+            Some(record) => record.state == FileState::Abandoned,
+            None => self.skipped.iter().any(|skipped| skipped.contains(&file)),
+        }
+    }
+
     /// Adds the record of a key-value pair to its table, or removes the record if `exists` is false.
     fn set(&mut self, key: &[u8], value: &[u8], exists: bool) -> Result<(), StateError> {
         match record(key, value)? {
-            None | Some(StateRecord::Cluster(_) | StateRecord::TokenSecret(_)) => {}
+            None | Some(StateRecord::TokenSecret(_)) => {}
+            Some(StateRecord::Cluster(cluster)) => self.skipped = if exists { cluster.skipped } else { Vec::new() },
             Some(StateRecord::Counters(counters)) => {
                 self.counters = if exists { counters } else { Counters::default() };
             }

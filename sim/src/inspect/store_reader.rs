@@ -98,6 +98,7 @@ impl Segment {
         let new_before = new_records.len();
         let mut kept = 0;
         let mut at = 0;
+        let mut reader = None;
         let mut old_records = old.iter().peekable();
         // A record at the end of the file may read differently once the end has moved, even if its bytes are the same.
         let unchanged = |bytes: Range<u64>| bytes.end <= end.min(old_end) && !overlaps(&changes, &bytes);
@@ -107,9 +108,14 @@ impl Segment {
                 self.records.push(*old);
                 at = old.record.end;
                 kept += 1;
+                reader = None;
             }
             let from = Position { segment, offset: at };
-            let Some(record) = SegmentReader::new(&self.file, owner, from)?.next_record()? else { break };
+            let reader = match &mut reader {
+                Some(reader) => reader,
+                none => none.insert(SegmentReader::new(&self.file, owner, from)?),
+            };
+            let Some(record) = reader.next_record()? else { break };
             self.records.push(FoundRecord { from: at, record });
             new_records.push(record);
             at = record.end;

@@ -63,6 +63,7 @@ mod tests {
             address: ([10, 0, 0, 1], 1).into(),
             generation,
             drops: 0,
+            mode: Default::default(),
         };
         test.change_tables(|tables| tables.nodes.insert(record.node, record));
         test

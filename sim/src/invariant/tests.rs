@@ -99,6 +99,7 @@ fn node_record(node: u64, store: u128) -> NodeRecord {
         address: ([10, 0, 0, 1], 1).into(),
         generation: 0,
         drops: 0,
+        mode: Default::default(),
     }
 }
 

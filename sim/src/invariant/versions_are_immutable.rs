@@ -89,7 +89,6 @@ fn check_counters(before: &Counters, now: &Counters) -> Result<u64, String> {
         ("the next directory id", before.next_directory.0, now.next_directory.0),
         ("the next receipt's number", before.next_receipt, now.next_receipt),
         ("the number of copies made", before.copies_made, now.copies_made),
-        ("the number of storage nodes", before.storage_nodes, now.storage_nodes),
         ("the time of the last dropped reply", before.forgotten_before.0, now.forgotten_before.0),
     ];
     match never_fall.iter().find(|(_, before, now)| before > now) {

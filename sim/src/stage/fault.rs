@@ -1,11 +1,12 @@
 //! Steps that inject faults, and steps that undo them.
 
 use super::{Nodes, Stage, eventually, require};
-use crate::cluster::{Member, SETTLE_TIMEOUT};
+use crate::cluster::SETTLE_TIMEOUT;
 use crate::fault::{Fault, FaultKind};
 use crate::test_cluster::TestCluster;
 use crate::verdict::Verdict;
 use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_nodes::RecoverySource;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -67,11 +68,8 @@ impl Stage<'_> {
 
     /// Makes a stopped metadata node the only member of a recovered metadata cluster.
     pub async fn recover_metadata(&self, node: Nodes) {
-        let recover = async |cluster: &mut TestCluster, node: NodeName| {
-            let others = cluster.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
-            cluster.cluster.member_mut(node)?.recover_metadata(others).await?;
-            Ok(())
-        };
+        let recover =
+            async |cluster: &mut TestCluster, node: NodeName| cluster.recover_metadata(node, RecoverySource::Own).await;
         self.change("recover the metadata on", node, recover).await;
     }
 
@@ -178,7 +176,7 @@ impl Stage<'_> {
 
     /// Changes nodes one after the other in a single step, and returns these nodes. If there is only one, it is
     /// returned by its id.
-    async fn change(
+    pub(super) async fn change(
         &self,
         verb: &str,
         nodes: Nodes,

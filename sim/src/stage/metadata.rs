@@ -39,6 +39,12 @@ impl Stage<'_> {
         self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, has).await;
     }
 
+    /// Waits until each of these storage nodes reports this many chunks of another history of the metadata.
+    pub async fn expect_quarantined(&self, nodes: Nodes, chunks: u64) {
+        let has = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
+        self.expect_reported(format_args!("{nodes:?} has {chunks} unknown chunks"), nodes, has).await;
+    }
+
     /// Waits until the disks of these storage nodes have no segment files.
     pub async fn expect_no_segments(&self, nodes: Nodes) {
         let removed = async {

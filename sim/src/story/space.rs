@@ -2,11 +2,12 @@
 
 use super::{Stage, Story, kib, mib, milliseconds, story};
 use crate::fault::FaultKind::{Crash, OlderDisk, PowerCut};
-use crate::stage::Nodes::{AllStorage, Holder, Leader, Storage};
+use crate::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storage};
 use dfs_client::VerificationReport;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
 use dfs_core::settings::SettingKey;
 use dfs_core::settings::SettingKey::{BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs};
+use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 
 pub(super) fn all() -> Vec<Story> {
@@ -23,6 +24,12 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Space also returns on file systems that cannot free parts of a file (51)."),
         story("surplus-copies", 3, 4, surplus_copies)
             .shows("A storage node that returns after its copies were replaced deletes its own (41)."),
+        story("counted-surplus", 3, 4, counted_surplus)
+            .shows("A surplus copy stops counting before it is deleted, and only if the other copies are alive (41)."),
+        story("copy-outlives-original", 3, 3, copy_outlives_original)
+            .shows("A copy of a file keeps the chunks when the space of the original is freed (85)."),
+        story("quarantine", 3, 3, quarantine)
+            .shows("The chunks of a file that a recovery of the metadata has lost are kept and shown (72)."),
         story("missing-copies", 3, 3, missing_copies)
             .shows("Chunks that are missing on the disk of a storage node are noticed, and copied again (41)."),
         story("scrubbed", 3, 3, scrubbed)
@@ -40,7 +47,7 @@ const MINUTE_MS: u64 = 60_000;
 pub const SOON: &[(SettingKey, u64)] =
     &[(DeleteGraceMs, 15 * MINUTE_MS), (UploadExpiryMs, 15 * MINUTE_MS), (BackupIntervalMs, MINUTE_MS)];
 
-const fn minutes(count: u64) -> Duration {
+pub(super) const fn minutes(count: u64) -> Duration {
     Duration::from_secs(60 * count)
 }
 
@@ -149,6 +156,44 @@ async fn surplus_copies(stage: &Stage<'_>) {
     stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.inject(Crash, Holder("a", 0, 1)).await;
     stage.read_back("a").await;
+}
+
+async fn counted_surplus(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    let returns = stage.inject(Crash, Holder("a", 0, 0)).await;
+    stage.expect_repaired("a", 3, returns).await;
+    // Copies on a node in maintenance do not justify a deletion, so the fourth copy counts again.
+    let away = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
+    stage.inject(Crash, away).await;
+    stage.recover(returns).await;
+    stage.wait(minutes(16)).await;
+    stage.expect_stored(returns, 5).await;
+    stage.expect_copies("a", 4).await;
+    stage.set_mode(away, NodeMode::Active).await;
+    stage.recover(away).await;
+    stage.wait(minutes(16)).await;
+    stage.expect_copies_at_most("a", 3).await;
+    stage.read_back("a").await;
+}
+
+async fn copy_outlives_original(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.upload("a", kib(300)).await;
+    stage.copy("a", "b").await;
+    stage.delete("a").await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 5).await;
+    stage.inject(Crash, Storage(1)).await;
+    stage.expect_at_risk(&["b"]).await;
+}
+
+async fn quarantine(stage: &Stage<'_>) {
+    stage.change_settings(SOON).await;
+    stage.recover_older_backup(Metadata(2)).await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 2).await;
+    stage.expect_quarantined(AllStorage, 1).await;
 }
 
 /// More files than a reply about missing copies can list.

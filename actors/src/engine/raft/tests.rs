@@ -197,7 +197,7 @@ fn register(node: u64) -> RegisterNode {
 }
 
 fn registered(raft: &RaftHandle) -> usize {
-    meta::nodes(&raft.view(), None, 1000).unwrap().len()
+    meta::all_nodes(&raft.view()).unwrap().len()
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! One node in detail: what the metadata leader knows about the node, and what the node reports about itself.
 
 use super::{ago, or_unknown, role, state};
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::json::{self, merged};
 use crate::moment::{span, span_ms};
@@ -28,10 +27,7 @@ enum Known {
 impl Detail {
     /// Requests the details of a node from the metadata leader and from the node itself.
     pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<Detail, Failure> {
-        let unknown = || {
-            Failure::new(Exit::NotFound, format_args!("there is no node {name}"))
-                .hint("`dfs-cli nodes` lists all nodes")
-        };
+        let unknown = || super::no_such_node(name);
         let (known, address) = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
             (Known::Metadata(node.clone()), node.address.address)

@@ -136,6 +136,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
 fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
+            mode: Default::default(),
             address: node.address,
             incarnation: node.incarnation,
             generation: node.generation,

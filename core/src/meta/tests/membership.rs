@@ -1,9 +1,9 @@
 //! The cluster and its storage nodes.
 
 use super::*;
-use crate::limit::{NODES_PAGE_MAX, REQUEST_KEPT_MS};
+use crate::limit::REQUEST_KEPT_MS;
 use crate::settings::{InvalidSettings, SettingKey};
-use crate::wire::metadata::ChangeSettings;
+use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
 
 #[test]
 fn a_cluster_is_initialised_once() {
@@ -84,17 +84,36 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
     assert_eq!(node(&machine.state, NodeId(9)).unwrap(), None);
 }
 
+fn set_mode(machine: &mut Machine, request: u128, node: u64, mode: NodeMode) -> Result<(), Refusal> {
+    machine.apply(SetNodeMode { request: RequestId(request), first_tried: ClusterTime(0), node: NodeId(node), mode })
+}
+
 #[test]
-fn nodes_come_in_pages() {
-    let mut machine = Machine::with_nodes(5);
-    machine.register(u64::MAX, 1, 1).unwrap();
-    let page = |after: Option<u64>, limit| {
-        let page = nodes(&machine.state, after.map(NodeId), limit).unwrap();
-        page.into_iter().map(|record| record.node.0).collect::<Vec<_>>()
-    };
-    assert_eq!(page(None, 2), [1, 2]);
-    assert_eq!(page(Some(2), 2), [3, 4]);
-    assert_eq!(page(Some(4), usize::MAX), [5, u64::MAX]);
-    assert_eq!(page(Some(u64::MAX), 2), [0; 0]);
-    assert!(machine.state.scan_limit_max.get() <= NODES_PAGE_MAX);
+fn enough_nodes_stay_for_the_default_number_of_copies() {
+    let mut machine = Machine::with_nodes(4);
+    assert_eq!(set_mode(&mut machine, 1, 9, NodeMode::Draining), Err(Refusal::UnknownNode));
+    set_mode(&mut machine, 2, 1, NodeMode::Draining).unwrap();
+    machine.register(1, 77, 77).unwrap();
+    for mode in [NodeMode::Draining, NodeMode::Removed] {
+        assert_eq!(set_mode(&mut machine, 3, 2, mode), Err(Refusal::NodeNeeded { replication: 3, left: 2 }));
+    }
+    set_mode(&mut machine, 4, 1, NodeMode::Active).unwrap();
+    set_mode(&mut machine, 2, 1, NodeMode::Draining).expect("a late retry, which changes nothing");
+    set_mode(&mut machine, 5, 2, NodeMode::Draining).unwrap();
+}
+
+#[test]
+fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
+    let mut machine = Machine::with_nodes(4);
+    let file = machine.upload("a", 1).file;
+    let holds = |machine: &Machine| machine.locate(file)[0].holders.iter().any(|holder| holder.node == NodeId(1));
+    let before = StorageNodes::read(&machine.state).unwrap();
+    assert!(holds(&machine));
+    set_mode(&mut machine, 1, 1, NodeMode::Removed).unwrap();
+    let after = StorageNodes::read(&machine.state).unwrap();
+    assert_eq!((after.iter().count(), holds(&machine)), (3, false));
+    assert_ne!(after.key(NodeId(1)), before.key(NodeId(1)));
+    assert_eq!(machine.register(1, 77, before.get(NodeId(1)).unwrap().store.0), Err(Refusal::NodeRemoved));
+    machine.register(1, 77, 77).unwrap();
+    assert_eq!((counters(&machine.state).unwrap().storage_nodes, holds(&machine)), (4, false));
 }

@@ -1,5 +1,6 @@
 //! Requests about the cluster and its nodes.
 
+use super::NodeMode;
 use crate::id::{ClusterId, ClusterIdentity, Incarnation, NodeId, RequestId, Role, StoreId};
 use crate::liveness::HealthChange;
 use crate::repair::RepairSummary;
@@ -131,6 +132,8 @@ pub struct StorageNodeInfo {
     pub store: StoreId,
     /// The health of the node, such as alive or dead.
     pub health: Health,
+    /// What an operator has decided about the node.
+    pub mode: NodeMode,
     /// Milliseconds since the node's last heartbeat to this leader; absent if there was none.
     pub silent_ms: Option<u64>,
     /// The load of the node, as reported in its last heartbeat.
@@ -217,7 +220,7 @@ pub struct ClusterSummary {
     /// Total size of the content that no file uses any more and that storage nodes have not deleted yet, in bytes and
     /// without replication.
     pub pending_deletion_bytes: u64,
-    /// Number of storage nodes that have ever registered.
+    /// Number of storage nodes, without removed ones.
     pub storage_nodes: u32,
     /// Number of storage nodes that are alive.
     pub storage_alive: u32,
@@ -247,13 +250,15 @@ pub struct ClusterSummary {
     pub repair: RepairSummary,
 }
 
-/// A storage node that is not alive, refuses chunks, or is slow.
+/// A storage node that is not alive, is not active, refuses chunks, or is slow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnhealthyNode {
     /// The id and the address of the storage node.
     pub address: NodeAddress,
     /// The health of the node, such as alive or dead.
     pub health: Health,
+    /// What an operator has decided about the node.
+    pub mode: NodeMode,
     /// The latest change of the node's health since this leader was elected, if any.
     pub changed: Option<HealthChange>,
     /// Milliseconds since the node's last heartbeat to this leader; absent if there was none.

@@ -1,0 +1,92 @@
+//! `fsck`: lists the files that lack live copies, from the metadata alone.
+
+use crate::connect::ClusterArgs;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::json::merged;
+use crate::output::show;
+use crate::runtime::run_with_client;
+use crate::table::{Table, count};
+use clap::Args;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Maximum number of files that are listed.
+const FILES_MAX: usize = 1_000_000;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli fsck
+  dfs-cli fsck --unavailable --json | jq -r '.files[].name'
+
+Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. `verify` also reads the bytes.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct FsckArgs {
+    /// List only the files that cannot be read now
+    #[arg(long)]
+    unavailable: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl FsckArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let mut files: BTreeMap<FileName, ChunkTotals> = BTreeMap::new();
+        let add = |file: FileAtRisk| {
+            if files.len() < FILES_MAX && (file.totals.unavailable > 0 || !self.unavailable) {
+                *files.entry(file.name).or_default() += file.totals;
+            }
+        };
+        let totals = run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| Ok(client.count_copies(None, add).await?),
+        )?;
+        show(self.json, || json(totals, &files), || text(totals, &files))?;
+        let have = |chunks| count(chunks, "chunk has", "chunks have");
+        match (totals.unavailable, totals.under_replicated) {
+            (0, 0) => Ok(()),
+            (0, chunks) => Err(Failure::new(Exit::Incomplete, format_args!("{} too few live copies", have(chunks)))
+                .hint("`dfs-cli status` shows the progress of repair")),
+            (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks)))
+                .hint("`dfs-cli stat --name NAME` shows which storage nodes to start")),
+        }
+    }
+}
+
+fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> String {
+    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", "FILE"]);
+    for (name, file) in files {
+        table.row([&file.unavailable, &file.under_replicated, name]);
+    }
+    let table = if files.is_empty() { String::new() } else { table.to_string() };
+    let more = if files.len() == FILES_MAX { "more files are not listed\n" } else { "" };
+    let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
+    let chunks = count(chunks, "chunk", "chunks");
+    format!("{table}{more}checked {chunks}: {under_replicated} under-replicated, {unavailable} unavailable\n")
+}
+
+fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> Value {
+    let lacking = |totals: &ChunkTotals| json!({ "under_replicated_chunks": totals.under_replicated, "unavailable_chunks": totals.unavailable });
+    let listed: Vec<Value> =
+        files.iter().map(|(name, file)| merged(json!({ "name": name.as_str() }), lacking(file))).collect();
+    merged(lacking(&totals), json!({ "chunks": totals.chunks, "truncated": files.len() == FILES_MAX, "files": listed }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::tests::assert_documented;
+
+    #[test]
+    fn the_json_is_documented() {
+        let files = BTreeMap::from([(FileName::new("a").unwrap(), ChunkTotals::default())]);
+        assert_documented("fsck", &[json(ChunkTotals::default(), &files)]);
+    }
+}

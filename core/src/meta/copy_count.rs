@@ -1,0 +1,68 @@
+//! Counts the live copies of chunks, and finds the names of the files that lack some.
+
+use super::error::StateError;
+use super::record::{FileRecord, read};
+use super::view::StateReader;
+use super::{extent, group_facts, key, scan_groups, tree};
+use crate::id::{FileId, NodeId};
+use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
+use crate::name::FileName;
+use crate::repair::{FileStatus, GroupFacts, GroupScan, ScanRange};
+use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk};
+use std::collections::BTreeSet;
+
+/// Counts the copies of the next chunks on the storage nodes `live`. Checks the chunks of files with a name. With
+/// [`CountCopies::without`], it also checks those of open uploads and of files that can be restored.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn count_copies(
+    view: &dyn StateReader,
+    request: CountCopies,
+    live: &BTreeSet<NodeId>,
+) -> Result<CountedCopies, StateError> {
+    let CountCopies { without, after } = request;
+    let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
+    let (places, next) = scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
+    let mut groups = group_facts(view, &places)?;
+    groups
+        .retain(|group| group.purpose == FileStatus::Visible || without.is_some() && group.purpose != FileStatus::Gone);
+    let mut page = CountedCopies { next, ..CountedCopies::default() };
+    for content in groups.chunk_by(|a, b| a.file == b.file) {
+        let totals = count(content, without, live);
+        page.totals += totals;
+        if totals.under_replicated > 0 {
+            page.files.extend(names(view, content[0].file)?.into_iter().map(|name| FileAtRisk { name, totals }));
+        }
+    }
+    Ok(page)
+}
+
+fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeSet<NodeId>) -> ChunkTotals {
+    let mut totals = ChunkTotals::default();
+    for (group, chunk) in groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk))) {
+        let holders = || chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
+        if without.is_some_and(|without| holders().all(|node| node != without)) {
+            continue;
+        }
+        let copies = holders().filter(|node| Some(*node) != without && live.contains(node)).count();
+        let under_replicated = u64::from(copies < usize::from(group.replication));
+        let under_replicated_bytes = under_replicated * u64::from(chunk.length);
+        totals +=
+            ChunkTotals { chunks: 1, under_replicated, under_replicated_bytes, unavailable: u64::from(copies == 0) };
+    }
+    totals
+}
+
+/// Returns the names of up to [`NAMES_PER_CONTENT_MAX`] files that use a content: its own file, then the newest others.
+fn names(view: &dyn StateReader, content: FileId) -> Result<Vec<FileName>, StateError> {
+    let (mut names, mut next, mut before) = (Vec::new(), Some(content), FileId(u64::MAX));
+    while let Some(file) = next.filter(|_| names.len() < NAMES_PER_CONTENT_MAX) {
+        if let Some(committed) = read::<FileRecord>(view, &key::file(file))?.as_ref().and_then(FileRecord::committed) {
+            names.push(tree::name(view, committed.directory, &committed.component)?);
+        }
+        next = extent::users(view, content, before, 1)?.pop();
+        before = next.map_or(before, |user| FileId(user.0 - 1));
+    }
+    Ok(names)
+}

@@ -1,0 +1,118 @@
+//! Requests with which operators take storage nodes out of service, and find out what depends on them.
+
+use crate::id::{NodeId, RequestId};
+use crate::name::FileName;
+use crate::repair::ScanCursor;
+use crate::time::ClusterTime;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What an operator has decided about a storage node. It does not depend on the node's health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeMode {
+    /// The node is used as usual.
+    #[default]
+    Active,
+    /// The node may be away. Its copies are not replaced while their chunks have a write quorum of other copies.
+    Maintenance {
+        /// When the node is active again, in cluster time.
+        until: ClusterTime,
+    },
+    /// The node gets no new chunks, and its copies move to other nodes.
+    Draining,
+    /// The node is no longer a part of the cluster. Its copies do not count, and its data directory is refused.
+    Removed,
+}
+
+impl NodeMode {
+    /// Returns the mode at the cluster time `now`, when a maintenance may be over.
+    #[must_use]
+    pub fn at(self, now: ClusterTime) -> NodeMode {
+        match self {
+            NodeMode::Maintenance { until } if until <= now => NodeMode::Active,
+            mode => mode,
+        }
+    }
+
+    /// Returns true if the node stays in the cluster, so that it can get new chunks.
+    #[must_use]
+    pub fn stays(self) -> bool {
+        matches!(self, NodeMode::Active | NodeMode::Maintenance { .. })
+    }
+}
+
+impl fmt::Display for NodeMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NodeMode::Active => "active",
+            NodeMode::Maintenance { .. } => "maintenance",
+            NodeMode::Draining => "draining",
+            NodeMode::Removed => "removed",
+        })
+    }
+}
+
+/// Changes the mode of a storage node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNodeMode {
+    /// A random id of this change. A retry has the same id.
+    pub request: RequestId,
+    /// The cluster time when the client first tried this request, as in [`ChangeSettings`](super::ChangeSettings).
+    pub first_tried: ClusterTime,
+    /// The id of the storage node.
+    pub node: NodeId,
+    /// The new mode.
+    pub mode: NodeMode,
+}
+
+/// Counts the live copies of the next chunks. Reads only metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountCopies {
+    /// If present, only the chunks on this storage node are checked, and only copies on other nodes that stay in the cluster
+    /// count.
+    pub without: Option<NodeId>,
+    /// Where the previous page ended; absent for the first page.
+    pub after: Option<ScanCursor>,
+}
+
+/// One page of the reply to [`CountCopies`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountedCopies {
+    /// All chunks of this page.
+    pub totals: ChunkTotals,
+    /// The files with chunks that lack copies. A file can be listed more than once, for different chunks.
+    pub files: Vec<FileAtRisk>,
+    /// Where the next page begins; absent after the last one.
+    pub next: Option<ScanCursor>,
+}
+
+/// A file with chunks that lack live copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileAtRisk {
+    /// The name of the file.
+    pub name: FileName,
+    /// The chunks that were checked.
+    pub totals: ChunkTotals,
+}
+
+/// Numbers of chunks, by their live copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkTotals {
+    /// Number of chunks that were checked.
+    pub chunks: u64,
+    /// Number of chunks with fewer live copies than they should have, including those without any.
+    pub under_replicated: u64,
+    /// Total size of the under-replicated chunks in bytes, without replication.
+    pub under_replicated_bytes: u64,
+    /// Number of chunks without a live copy.
+    pub unavailable: u64,
+}
+
+impl std::ops::AddAssign for ChunkTotals {
+    fn add_assign(&mut self, other: ChunkTotals) {
+        self.chunks += other.chunks;
+        self.under_replicated += other.under_replicated;
+        self.under_replicated_bytes += other.under_replicated_bytes;
+        self.unavailable += other.unavailable;
+    }
+}

@@ -1,0 +1,57 @@
+//! Steps of an operator.
+
+use super::{Nodes, Stage, eventually};
+use crate::operator;
+use dfs_client::{FileName, FileTarget, Replace};
+use dfs_core::wire::metadata::NodeMode;
+use std::time::Duration;
+
+impl Stage<'_> {
+    /// Changes the mode of a storage node. Returns the node.
+    pub async fn set_mode(&self, node: Nodes, mode: NodeMode) -> Nodes {
+        let set = async {
+            let node = self.find(node).await?[0];
+            self.observer().set_node_mode(node.id, mode).await?;
+            Ok(node.into())
+        };
+        self.step(format_args!("set {node:?} to {mode}"), set).await
+    }
+
+    /// Begins the maintenance of a storage node. Returns the node.
+    pub async fn begin_maintenance(&self, node: Nodes, time: Duration) -> Nodes {
+        let now = self.step("read the time", self.summary()).await.cluster_time;
+        self.set_mode(node, NodeMode::Maintenance { until: now.plus(time) }).await
+    }
+
+    /// Waits until no chunk needs a draining storage node any more.
+    pub async fn until_drained(&self, node: Nodes) {
+        let drained = async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
+        self.step(format_args!("{node:?} is drained"), drained).await;
+    }
+
+    /// Copies a file. The oracle does not know the copy.
+    pub async fn copy(&self, from: &str, to: &str) {
+        let copied = async {
+            let from = FileTarget::Name(FileName::new(from)?);
+            Ok(self.observer().copy(from, FileName::new(to)?, Replace::Any).await?)
+        };
+        self.step(format_args!("copy {from} to {to}"), copied).await;
+    }
+
+    /// Waits until exactly these files have chunks with too few live copies.
+    pub async fn expect_at_risk(&self, names: &[&str]) {
+        let are_listed = async || {
+            let mut listed = Vec::new();
+            self.observer().count_copies(None, |file| listed.push(file.name.to_string())).await.ok()?;
+            (listed == names).then_some(())
+        };
+        self.step(format_args!("{names:?} lack copies"), eventually(are_listed)).await;
+    }
+
+    /// Loses all metadata disks, and recovers from a backup that lacks one file.
+    pub async fn recover_older_backup(&self, node: Nodes) {
+        let recover =
+            async |cluster: &mut _, node| operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await;
+        self.change("recover an older backup on", node, recover).await;
+    }
+}

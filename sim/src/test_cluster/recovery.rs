@@ -1,0 +1,32 @@
+//! Recovers the metadata of a simulated cluster, which then forgets its latest changes.
+
+use super::TestCluster;
+use crate::cluster::{Member, NodeName};
+use crate::inspect::{WholeRecords, whole_records};
+use crate::invariant::Invariants;
+use crate::verdict::{Failure, Verdict};
+use dfs_nodes::RecoverySource;
+
+impl TestCluster {
+    /// Recovers the metadata on a node that is not running. All other metadata nodes count as lost.
+    pub async fn recover_metadata(&mut self, node: NodeName, source: RecoverySource) -> Verdict {
+        self.trace.record("recovery", format_args!("{node}"));
+        let others = self.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
+        self.cluster.member_mut(node)?.recover_metadata(source, others).await
+    }
+
+    /// Returns the intact chunks of each storage node.
+    pub fn stored_chunks(&self) -> Result<Vec<WholeRecords>, Failure> {
+        self.cluster.storage.iter().map(|node| whole_records(&node.machine().disk().durable())).collect()
+    }
+
+    /// Lets the invariants start over after a recovery from older metadata. That metadata may count surplus copies that were
+    /// deleted since [`TestCluster::stored_chunks`] returned `before`.
+    pub fn forget_history(&mut self, before: &[WholeRecords]) -> Verdict {
+        for ((node, before), now) in self.cluster.storage.iter().zip(before).zip(self.stored_chunks()?) {
+            self.losses.record(node.id(), before, &now);
+        }
+        self.invariants = Invariants::new();
+        Ok(())
+    }
+}

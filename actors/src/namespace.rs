@@ -32,8 +32,9 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
     DeleteFile, DeleteFiles, ForwardRequest, ListDeleted, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads,
-    LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory, PrepareFile, ReadBackup, RemoveDirectory,
-    RemoveMetadataNode, ResumeUpload, SetNodeMode, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+    LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory, OpenFile, PrepareFile, ReadBackup,
+    RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetNodeMode, ShowSettings, ShowTime, StatFile, StoreFile,
+    WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_transport::endpoint::InboundRequest;
@@ -139,6 +140,7 @@ impl NamespaceArguments {
                 .await;
             }
             LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client)).await,
+            OpenFile::METHOD => respond(inbound, |request, _| self.open(request, client)).await,
             DeleteFile::METHOD => respond(inbound, |request: DeleteFile, _| raft.write(request)).await,
             DeleteFiles::METHOD => respond(inbound, |request: DeleteFiles, _| raft.write(request)).await,
             MoveName::METHOD => respond(inbound, |request: MoveName, _| raft.write(request)).await,
@@ -166,7 +168,7 @@ impl NamespaceArguments {
             ReadBackup::METHOD => {
                 respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;
             }
-            ForwardRequest::METHOD => self.forward(inbound).await,
+            ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
             _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
         }
     }
@@ -182,7 +184,8 @@ where
     let deadline = inbound.deadline;
     let answered = match inbound.decode::<R>() {
         Ok(request) => {
-            let answered = tokio::time::timeout_at(deadline, answer(request, deadline));
+            // Without the box, every request would copy as many bytes as the largest future has, several times.
+            let answered = tokio::time::timeout_at(deadline, Box::pin(answer(request, deadline)));
             inbound.exchange.keep_alive_while(answered).await.unwrap_or(Err(Refusal::DeadlineExceeded))
         }
         Err(refusal) => Err(refusal),

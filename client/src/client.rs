@@ -24,8 +24,8 @@ use dfs_core::time::ClusterTime;
 use dfs_core::wire::metadata::{
     CopyFile, DeleteFile, DeleteFiles, DeletedPage, DescribeNode, EntryPage, ExtentList, FileAttributes, FileInfo,
     FileTarget, GroupPage, Leadership, ListDeleted, ListEntry, ListExtents, ListFiles, ListLevel, ListUploads,
-    LocateGroups, MakeDirectory, MetadataNodeInfo, MoveName, MovedName, NodeDescription, RemoveDirectory, Replace,
-    Splice, StatFile, StorageNodeInfo, UploadList,
+    LocateGroups, MakeDirectory, MetadataNodeInfo, MoveName, MovedName, NodeDescription, OpenFile, OpenedFile,
+    RemoveDirectory, Replace, Splice, StatFile, StorageNodeInfo, UploadList,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -159,7 +159,7 @@ impl Client {
     /// # Errors
     /// The file does not exist.
     pub async fn read(&self, name: &str, range: impl RangeBounds<u64>) -> Result<FileReader, ClientError> {
-        let file = self.stat(FileTarget::Name(FileName::new(name)?)).await?;
+        let OpenedFile { file, locations } = self.look_up(FileTarget::Name(FileName::new(name)?)).await?;
         let first = match range.start_bound() {
             Bound::Included(first) => *first,
             Bound::Excluded(before) => before.saturating_add(1),
@@ -172,7 +172,7 @@ impl Client {
         };
         let offset = first.min(file.size);
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
-        Ok(FileReader::new(Arc::clone(&self.0), file, span, &DownloadRequest::default()))
+        Ok(FileReader::new(Arc::clone(&self.0), file, locations, span, &DownloadRequest::default()))
     }
 
     /// Creates a file with the bytes of `source`. The file becomes visible under its name once a majority of the copies
@@ -189,11 +189,20 @@ impl Client {
     /// # Errors
     /// The requested range begins beyond the end of the file.
     pub fn download(&self, file: &FileInfo, request: &DownloadRequest) -> Result<FileReader, ClientError> {
-        let span = match request.range {
-            Some(range) => range.resolve(file.size)?,
-            None => FileSpan { offset: 0, length: file.size },
-        };
-        Ok(FileReader::new(Arc::clone(&self.0), file.clone(), span, request))
+        Ok(FileReader::new(Arc::clone(&self.0), file.clone(), GroupPage::default(), request.span(file)?, request))
+    }
+
+    /// Looks up a file and starts to read it, like [`Client::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
+    /// request to the metadata leader.
+    pub async fn open(&self, target: FileTarget, request: &DownloadRequest) -> Result<FileReader, ClientError> {
+        let OpenedFile { file, locations } = self.look_up(target).await?;
+        let span = request.span(&file)?;
+        Ok(FileReader::new(Arc::clone(&self.0), file, locations, span, request))
+    }
+
+    async fn look_up(&self, target: FileTarget) -> Result<OpenedFile, ClientError> {
+        let request = OpenFile { target };
+        self.0.leader.ask(&request, Subject::File(&request.target)).await
     }
 
     /// Compares a local copy, such as a partial download, with a file in the cluster. Returns how many bytes at

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dfs_core::id::{ChunkIndex, FileId, GroupIndex};
 use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX};
 use dfs_core::range::{ByteRange, FileSpan};
-use dfs_core::wire::metadata::FileInfo;
+use dfs_core::wire::metadata::{FileInfo, GroupPage};
 use dfs_transport::world::OwnedTask;
 use fetch::{ReadTarget, fetch_part};
 use futures_util::stream::{FuturesOrdered, StreamExt};
@@ -55,6 +55,13 @@ pub struct DownloadRequest {
     pub range: Option<ByteRange>,
     /// A memory limit that this download shares with others. Chunks that wait for a slow caller keep their share.
     pub memory: Option<TransferMemory>,
+}
+
+impl DownloadRequest {
+    /// Returns the requested bytes of a file.
+    pub(crate) fn span(&self, file: &FileInfo) -> Result<FileSpan, ClientError> {
+        Ok(self.range.map_or(Ok(FileSpan { offset: 0, length: file.size }), |range| range.resolve(file.size))?)
+    }
 }
 
 impl Default for DownloadRequest {
@@ -95,14 +102,20 @@ pub struct FileReader {
 
 impl FileReader {
     /// Starts to read the range `span` of a file in a background task.
-    pub(crate) fn new(client: Arc<Inner>, file: FileInfo, span: FileSpan, request: &DownloadRequest) -> FileReader {
+    pub(crate) fn new(
+        client: Arc<Inner>,
+        file: FileInfo,
+        known: GroupPage,
+        span: FileSpan,
+        request: &DownloadRequest,
+    ) -> FileReader {
         let parallel = request.parallel.clamp(1, PARALLEL_MAX);
         // The channel has room for every piece that has memory. So no read waits for the caller, which would make its
         // storage node look slow.
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let (scope, info, memory) = (client.world.scope.clone(), file.clone(), request.memory.clone());
         let task = scope.spawn(async move {
-            if let Err(error) = read_span(&client, &info, span, (parallel, memory), &sender).await {
+            if let Err(error) = read_span(&client, &info, known, span, (parallel, memory), &sender).await {
                 // Sending fails only if the reader was dropped.
                 let _ = sender.send(Err(error)).await;
             }
@@ -174,6 +187,7 @@ impl AsyncRead for FileReader {
 async fn read_span(
     client: &Inner,
     info: &FileInfo,
+    known: GroupPage,
     span: FileSpan,
     (parallel, memory): (usize, Option<TransferMemory>),
     pieces: &mpsc::Sender<Piece>,
@@ -181,6 +195,7 @@ async fn read_span(
     let segments = segments(client, info, span).await?;
     let chunk_size = segments.iter().map(|segment| segment.chunk_size).max_by_key(|size| size.bytes());
     let budget = MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(memory.as_ref());
+    let mut known = Locations::of_only_group(info.file, known)?;
     let mut reads = FuturesOrdered::new();
     for Segment { content, content_size, chunk_size, span } in segments {
         // Fails before the first read if the file has too many chunks.
@@ -202,11 +217,16 @@ async fn read_span(
             };
             let number = index.0 / CHUNKS_PER_PAGE;
             if page.number != number {
-                page = LocationPage { number, content, first: index.group(), cell: Arc::default() };
+                page = LocationPage {
+                    number,
+                    content,
+                    first: index.group(),
+                    cell: Arc::new(OnceCell::new_with(known.take())),
+                };
             }
             let (page, budget) = (page.clone(), budget.clone());
             reads.push_back(async move {
-                let locate = || locate_page(client, info.file, &page, last);
+                let locate = || Box::pin(locate_page(client, info.file, &page, last));
                 let locations = page.cell.get_or_try_init(locate).await?;
                 Ok((fetch_part(client, target, locations, &budget).await?, memory))
             });

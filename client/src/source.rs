@@ -1,6 +1,7 @@
 //! The sources from which uploads read their bytes: files, pipes, readers and memory.
 
 use bytes::Bytes;
+use dfs_core::checksum::crc32c_append;
 use dfs_core::wire::metadata::FileAttributes;
 use dfs_transport::world::Scope;
 use std::cmp::Ordering;
@@ -177,7 +178,7 @@ fn crc_of(file: &mut File, size: u64) -> io::Result<u32> {
     loop {
         match reader.read(&mut buffer)? {
             0 => return Ok(crc),
-            read => crc = crc32c::crc32c_append(crc, &buffer[..read]),
+            read => crc = crc32c_append(crc, &buffer[..read]),
         }
     }
 }
@@ -200,7 +201,7 @@ impl Source for FileSource {
         if bytes.is_empty() {
             return Err(self.changed());
         }
-        self.crc = crc32c::crc32c_append(self.crc, &bytes);
+        self.crc = crc32c_append(self.crc, &bytes);
         self.consume(bytes.len() as u64).await?;
         Ok(bytes)
     }

@@ -24,6 +24,20 @@ impl Digest {
     }
 }
 
+/// Returns the CRC32C of `bytes` (RFC 3720, section 12.1).
+#[must_use]
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    crc_fast::crc32_iscsi(bytes)
+}
+
+/// Returns the CRC32C of the data whose CRC32C is `crc`, followed by `bytes`.
+#[must_use]
+pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
+    let mut digest = crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    digest.update(bytes);
+    digest.finalize() as u32
+}
+
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -195,7 +209,7 @@ impl BlockCrcs {
 
     /// Adds bytes that all belong to the current block. Returns true if the block is now complete.
     fn update_block(&mut self, bytes: &[u8]) -> bool {
-        self.current = crc32c::crc32c_append(self.current, bytes);
+        self.current = crc32c_append(self.current, bytes);
         self.length += u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let complete = self.length.is_multiple_of(BLOCK_BYTES);
         if complete {
@@ -214,8 +228,17 @@ mod tests {
         let blocks = chunk.chunks(BLOCK_BYTES as usize);
         ChunkSums {
             length: u32::try_from(chunk.len()).unwrap(),
-            crcs: blocks.clone().map(crc32c::crc32c).collect(),
+            crcs: blocks.clone().map(crc32c).collect(),
             digests: blocks.map(Digest::of).collect(),
+        }
+    }
+
+    /// A known value: 32 ascending bytes (RFC 3720, appendix B.4).
+    #[test]
+    fn the_crc_is_crc32c_however_the_bytes_are_split() {
+        let bytes: Vec<u8> = (0..32).collect();
+        for (first, rest) in (0..=32).map(|at| bytes.split_at(at)) {
+            assert_eq!(crc32c_append(crc32c(first), rest), 0x46dd_794e);
         }
     }
 

@@ -181,6 +181,8 @@ pub const SLOW_PEERS_REPORTED_MAX: usize = 8;
 
 /// Maximum number of bytes that a storage node buffers for each replica to which it forwards a chunk from a client.
 pub const FORWARD_BUFFER_BYTES: usize = 1024 * 1024;
+/// Chunks of up to this many bytes are sent with their request. Waiting until the receiver wants them would cost more.
+pub const EAGER_CHUNK_BYTES_MAX: u32 = 32 * 1024;
 /// Time after which a storage node stops forwarding a chunk to a replica whose send buffer stays full. If the write
 /// cannot reach its quorum without this replica, the time limit of the client applies instead.
 pub const FORWARD_STALL_MS: u64 = 250;

@@ -47,9 +47,9 @@ const REQUIRED: &str = "none; must be set";
 
 /// The valid UDP payload sizes, in bytes. QUIC needs at least 1200. Ten packets of the maximum size fit into one send
 /// call of the kernel.
-const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=6550;
+const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=65_000;
 /// The default for the maximum UDP payload size, in bytes.
-pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 6500;
+pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
 
 /// The minimum size of the cache of a key-value store.
 const CACHE_MIN: ByteCount = ByteCount(1024 * 1024);
@@ -87,7 +87,7 @@ pub const SETTINGS: &[Setting] = &[
         about: "minimum number of log entries between snapshots; the log must also be as large as the last snapshot" },
     Setting { key: "cache_bytes", roles: NODES, default: "64MiB", bounds: "size such as 256MiB, at least 1MiB",
         about: "memory for recently read parts of the node's database (file metadata, or the index of chunks)" },
-    Setting { key: "max_udp_payload_bytes", roles: NODES, default: "6500", bounds: "1200 to 6550",
+    Setting { key: "max_udp_payload_bytes", roles: NODES, default: "16000", bounds: "1200 to 65000",
         about: "largest UDP payload to try; smaller limits of a path are detected" },
     Setting { key: "metrics_listen", roles: NODES, default: "loopback and the port number of listen; off if that is in use",
         bounds: "IP address and TCP port, such as 10.0.0.1:9100; or off",

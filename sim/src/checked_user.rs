@@ -279,16 +279,18 @@ impl CheckedUser<'_> {
 
     async fn read_whole(&self, name: &FileName, by_id: bool) -> Result<Result<FileInfo, ClientError>, AnyError> {
         let client = self.user.client();
-        let mut found = client.stat(FileTarget::Name(name.clone())).await;
-        if by_id && let Ok(info) = &found {
-            found = client.stat(FileTarget::Id(info.file)).await;
-        }
-        let info = match found {
-            Ok(info) => info,
+        let opened = async {
+            let named = FileTarget::Name(name.clone());
+            let target = if by_id { FileTarget::Id(client.stat(named).await?.file) } else { named };
+            client.open(target, &DownloadRequest::default()).await
+        };
+        let reader = match opened.await {
+            Ok(reader) => reader,
             Err(error) => return Ok(Err(error)),
         };
+        let info = reader.file().clone();
         let mut checker = self.content(&info)?.1.checker();
-        let outcome = checker.read(client.download(&info, &DownloadRequest::default())?).await;
+        let outcome = checker.read(reader).await;
         self.check_bytes(&info, &checker, outcome.is_ok().then_some(info.size))?;
         Ok(outcome.map(|()| info))
     }

@@ -14,6 +14,7 @@ mod log;
 pub use filter::LineFilter;
 pub use log::LogLayer;
 
+use dfs_core::checksum::crc32c;
 use dfs_transport::world::Scope;
 use line::TraceLine;
 use parking_lot::{Mutex, MutexGuard};
@@ -95,7 +96,7 @@ impl Trace {
         log.hash_address(to);
         log.hash.update((bytes as u64).to_le_bytes());
         // A checksum is enough to notice differences, and ten times as fast as the hash.
-        let checksum = crc32c::crc32c(payload);
+        let checksum = crc32c(payload);
         log.hash.update(checksum.to_le_bytes());
         if let Some(reader) = &mut log.reader
             && reader.packets

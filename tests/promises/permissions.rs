@@ -31,7 +31,7 @@ impl<const SERVICE: usize, const METHOD: u8> Request for Empty<SERVICE, METHOD> 
 }
 
 /// The number of requests that [`Service::Namespace`] has.
-const NAMESPACE_REQUESTS: u8 = 34;
+const NAMESPACE_REQUESTS: u8 = 35;
 
 type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
 

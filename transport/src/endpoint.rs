@@ -57,7 +57,7 @@ impl Default for EndpointSettings {
     fn default() -> EndpointSettings {
         EndpointSettings {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-            max_udp_payload: 6500,
+            max_udp_payload: 16_000,
             connections_max: 4096,
             client_connections_max: 3072,
             handshakes_max: 256,
@@ -153,7 +153,8 @@ impl Endpoint {
         let failed = |source| BindError::Socket { address: settings.listen, source };
         let traffic = Arc::new(Traffic::default());
         let socket = world.network.bind(settings.listen).map_err(failed)?;
-        let socket = Arc::new(SplittingSocket { socket, traffic: traffic.clone() });
+        let socket =
+            Arc::new(SplittingSocket { socket, packet_bytes_max: settings.max_udp_payload, traffic: traffic.clone() });
         let runtime = Arc::new(world.scope.clone());
         let config = configs.endpoint.clone();
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).map_err(failed)?;

@@ -129,6 +129,12 @@ impl Exchange {
         self.receive.expect_payload(length);
     }
 
+    /// See [`ReceiveHalf::has_more`].
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        self.receive.has_more()
+    }
+
     /// Returns how many bytes of the expected payload are still to be received.
     #[must_use]
     pub fn payload_left(&self) -> u64 {
@@ -247,7 +253,7 @@ impl Exchange {
         }
         let deadline = self.deadline();
         self.receive.set_deadline(deadline.min(Instant::now() + REFUSAL_WAIT));
-        let response = self.receive.receive_message::<()>().await;
+        let response = Box::pin(self.receive.receive_message::<()>()).await;
         self.receive.set_deadline(deadline);
         match response {
             Err(CallError::Refused(refusal)) => Err(refusal.into()),

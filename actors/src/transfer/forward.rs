@@ -60,12 +60,13 @@ pub struct Stalled;
 
 impl Forward {
     /// Starts to send a chunk to `replica`. Its progress is sent to `events`, together with `place`, the index of the
-    /// replica in the client's request.
+    /// replica in the client's request. If `is_eager` is true, the chunk must fit into the buffer, and is sent with the request.
     #[must_use]
     pub fn open(
         node: &StorageNode,
         replica: NodeAddress,
         request: WriteReplica,
+        is_eager: bool,
         deadline: Instant,
         place: usize,
         events: Events,
@@ -74,7 +75,11 @@ impl Forward {
         let room = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
         let (sending_node, room_of_task) = (node.clone(), room.clone());
         let task = node.scope.spawn(async move {
-            let sent = send(&sending_node, replica, &request, deadline, place, &events, pieces, &room_of_task).await;
+            let sent = if is_eager {
+                send_eagerly(&sending_node, replica, &request, deadline, pieces).await
+            } else {
+                send(&sending_node, replica, &request, deadline, place, &events, pieces, &room_of_task).await
+            };
             let event = match sent {
                 Ok(written) => ForwardEvent::Durable(written),
                 Err(error) => ForwardEvent::Failed(error),
@@ -101,6 +106,34 @@ impl Forward {
     pub fn complete(&self, sums: ChunkSums) {
         let _ = self.pieces.send(Piece::Trailer(sums, Instant::now()));
     }
+}
+
+/// Sends the request and the whole chunk, and only then reads what the replica has answered.
+async fn send_eagerly(
+    node: &StorageNode,
+    replica: NodeAddress,
+    request: &WriteReplica,
+    deadline: Instant,
+    mut pieces: mpsc::UnboundedReceiver<Piece>,
+) -> Result<ReplicaWritten, CallError> {
+    let mut payload = Vec::new();
+    let sums = loop {
+        match pieces.recv().await.ok_or(CallError::Broken)? {
+            Piece::Payload(piece) => payload.push(piece),
+            Piece::Trailer(sums, _) => break sums,
+        }
+    };
+    let mut exchange = node.peers.open(&destination(replica), ConnectionClass::Bulk, request, deadline).await?;
+    let due = Instant::now();
+    for piece in payload {
+        exchange.send_payload(piece).await?;
+    }
+    exchange.send_message(&WriteTrailer { sums }).await?;
+    exchange.finish().await?;
+    already_held(&mut exchange).await?;
+    let written = exchange.receive_message().await?;
+    node.record_latency(replica, due.elapsed());
+    Ok(written)
 }
 
 #[allow(clippy::too_many_arguments, reason = "it is the body of one task, and these are all it captures")]

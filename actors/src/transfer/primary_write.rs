@@ -12,6 +12,8 @@
 //! 4. Once W copies are safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
 //!    makes the copies that are still missing.
 //!
+//! A small chunk arrives with its request, and is forwarded in the same way: nobody waits in step 1.
+//!
 //! While the client waits, it receives a keep-alive every
 //! [`STILL_WORKING_INTERVAL_MS`](dfs_core::limit::STILL_WORKING_INTERVAL_MS).
 
@@ -23,7 +25,9 @@ use crate::storage_node::StorageNode;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
-use dfs_core::limit::{FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, STRAGGLER_WAIT_MS, WRITE_PIECE_BYTES};
+use dfs_core::limit::{
+    EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, STRAGGLER_WAIT_MS, WRITE_PIECE_BYTES,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;
 use dfs_core::wire::NodeAddress;
@@ -35,6 +39,7 @@ use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -138,19 +143,28 @@ async fn write(
     match send.send_while(&WriteAnswer::Waiting, begin).await {
         Ok(BeginWrite::Held(checksum)) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
-            let copying = held(node, request, checksum, deadline);
+            let copying = Box::pin(held(node, request, checksum, deadline));
             Ok((send.send_while(&WriteReply::Waiting, copying).await?, request.length))
         }
         Ok(BeginWrite::Write(mut writer)) => {
-            let mut replication = Replication::open(node, request, deadline);
-            send.send_while(&WriteAnswer::Waiting, replication.await_accepts()).await?;
-            send.send_message(&WriteAnswer::Send).await?;
-            let taking = async {
+            let is_eager = request.length <= EAGER_CHUNK_BYTES_MAX && receive.has_more();
+            let mut replication = Replication::open(node, request, is_eager, deadline);
+            if !is_eager {
+                send.send_while(&WriteAnswer::Waiting, replication.await_accepts()).await?;
+                send.send_message(&WriteAnswer::Send).await?;
+            }
+            let taking = pin!(async {
                 let sums = replication.stream(receive, &mut writer).await?;
                 let written = replication.settle(writer, &sums).await?;
                 Ok((written, sums.length))
-            };
-            send.send_while(&WriteReply::Waiting, taking).await
+            });
+            if !is_eager {
+                return send.send_while(&WriteReply::Waiting, taking).await;
+            }
+            let written = send.send_while(&WriteAnswer::Waiting, taking).await?;
+            // If the client is gone, the reply fails too, and the caller reports the copies.
+            let _ = send.send_message(&WriteAnswer::Send).await;
+            Ok(written)
         }
         Err(error) => Err(TransferError::Refused(error.into())),
     }
@@ -225,7 +239,7 @@ struct Replication<'a> {
 }
 
 impl<'a> Replication<'a> {
-    fn open(node: &'a StorageNode, request: &'a AcceptedWrite, deadline: Instant) -> Replication<'a> {
+    fn open(node: &'a StorageNode, request: &'a AcceptedWrite, is_eager: bool, deadline: Instant) -> Replication<'a> {
         let (sender, events) = mpsc::unbounded_channel();
         let AcceptedWrite { chunk, epoch, length, ref permit, .. } = *request;
         let offer = WriteReplica { chunk, epoch, length, permit: permit.clone() };
@@ -233,7 +247,9 @@ impl<'a> Replication<'a> {
             .replicas
             .iter()
             .enumerate()
-            .map(|(place, replica)| Some(Forward::open(node, *replica, offer.clone(), deadline, place, sender.clone())))
+            .map(|(place, replica)| {
+                Some(Forward::open(node, *replica, offer.clone(), is_eager, deadline, place, sender.clone()))
+            })
             .collect();
         Replication {
             node,
@@ -385,6 +401,9 @@ impl<'a> Replication<'a> {
             if forward.is_some() {
                 self.node.record_latency(*replica, begun.elapsed());
             }
+        }
+        if self.possible() < self.quorum() && !self.outdated.is_empty() {
+            return Err(self.too_few());
         }
         let agreeing = self.durable.iter().filter(|(_, written)| written.checksum == checksum);
         let own = (self.node.id, self.node.prove(self.request.chunk, self.request.epoch, checksum));

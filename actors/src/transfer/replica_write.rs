@@ -83,7 +83,11 @@ async fn write(
         }
         BeginWrite::Write(writer) => writer,
     };
-    exchange.send_message(&WriteAnswer::Send).await?;
+    // A sender that has not waited for the answer gets it in one packet with the reply.
+    let is_eager = exchange.has_more();
+    if !is_eager {
+        exchange.send_message(&WriteAnswer::Send).await?;
+    }
     let mut received = ReceivedSums::new(request.permit.expected());
     exchange.expect_payload(u64::from(request.length));
     while let Some(payload) = arrives(exchange.receive_payload(WRITE_PIECE_BYTES)).await? {
@@ -101,6 +105,9 @@ async fn write(
         read_back(node, request.chunk, request.epoch, expected).await?;
     }
     let checksum = sums.checksum();
+    if is_eager {
+        exchange.send_message(&WriteAnswer::Send).await?;
+    }
     Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum) })
 }
 

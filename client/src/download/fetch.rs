@@ -80,7 +80,7 @@ pub(super) async fn fetch_part(
             break;
         }
         sleep(PEER_BACKOFF.after(round, client.world.entropy.number())).await;
-        let again = Locations::of(client, (file, content), index.group(), 1).await?;
+        let again = Box::pin(Locations::of(client, (file, content), index.group(), 1)).await?;
         location = again.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
     }
     Err(ClientError::ChunkUnreadable { chunk: location.chunk, attempts: failures.into_iter().collect() })

@@ -33,13 +33,23 @@ pub(super) struct ReadableNode {
 }
 
 /// The locations of the chunks in consecutive groups of one file. A group is up to 16 consecutive chunks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Locations {
     groups: BTreeMap<GroupIndex, GroupLocations>,
     nodes: BTreeMap<NodeId, ReadableNode>,
 }
 
 impl Locations {
+    /// Returns the locations that came with the lookup of a file, if there are any.
+    pub(super) fn of_only_group(file: FileId, page: GroupPage) -> Result<Option<Locations>, ClientError> {
+        if page.groups.is_empty() {
+            return Ok(None);
+        }
+        let mut found = Locations::default();
+        found.add(&LocateGroups { file, content: file, first: GroupIndex(0), limit: 1 }, page)?;
+        Ok(Some(found))
+    }
+
     /// Asks the metadata leader for the locations of `count` groups of chunks, beginning with the group `first`. The
     /// chunks were uploaded for the version `content`, which is `file` itself unless it has extents.
     pub(super) async fn of(
@@ -48,7 +58,7 @@ impl Locations {
         first: GroupIndex,
         count: u32,
     ) -> Result<Locations, ClientError> {
-        let mut found = Locations { groups: BTreeMap::new(), nodes: BTreeMap::new() };
+        let mut found = Locations::default();
         let mut known = 0;
         while known < count {
             let request = LocateGroups { file, content, first: GroupIndex(first.0 + known), limit: count - known };

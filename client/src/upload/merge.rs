@@ -8,7 +8,7 @@ use crate::source::ReaderSource;
 use dfs_core::limit::EXTENTS_MAX;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
-use dfs_core::wire::metadata::{FileInfo, FileTarget, ListExtents, Replace, Splice, StatFile};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, GroupPage, ListExtents, Replace, Splice, StatFile};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ pub(crate) async fn merge(client: &Arc<Inner>, file: &FileInfo) -> Result<FileIn
     let list = client.leader.ask(&ListExtents { file: file.file }, Subject::Version(file.file)).await?;
     let lengths: Vec<u64> = list.extents.iter().map(|extent| extent.length).collect();
     let span = cheapest(&lengths);
-    let reader = FileReader::new(Arc::clone(client), file.clone(), span, &DownloadRequest::default());
+    let reader =
+        FileReader::new(Arc::clone(client), file.clone(), GroupPage::default(), span, &DownloadRequest::default());
     let request = UploadRequest {
         size_hint: Some(span.length),
         chunk_size: file.chunk_size,

@@ -13,6 +13,7 @@ use crate::error::TransferFailure;
 use crate::flow::{self, PIECE_BYTES};
 use bytes::Bytes;
 use dfs_core::id::{NodeId, Role};
+use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::wire::chunk::{ChunkWritten, WriteAnswer, WriteReply, WriteTrailer};
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_transport::exchange::{CallError, SendHalf};
@@ -57,20 +58,25 @@ async fn deliver(
     let deadline = Instant::now() + 4 * client.settings.stall_timeout + flow::longest(send.request.length);
     let primary = send.primary;
     let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
-    let mut exchange = client.peers.open(&to, ConnectionClass::Bulk, &send.request, deadline).await?;
+    let exchange = client.peers.open(&to, ConnectionClass::Bulk, &send.request, deadline).await?;
     activity.progress();
+    let (mut to_primary, mut from_primary) = exchange.into_split();
+    let is_eager = send.request.length <= EAGER_CHUNK_BYTES_MAX;
+    if is_eager {
+        // If the primary does not want the bytes, its answer says why.
+        let _ = send_bytes(&mut to_primary, chunk, activity).await;
+    }
     let is_wanted = loop {
-        match exchange.receive_message().await? {
+        match from_primary.receive_message().await? {
             WriteAnswer::Waiting => activity.keep_alive(),
             WriteAnswer::Held { checksum } if checksum != chunk.sums.checksum() => {
                 return Err(TransferFailure::Conflict);
             }
             WriteAnswer::Held { .. } => break false,
-            WriteAnswer::Send => break true,
+            WriteAnswer::Send => break !is_eager,
         }
     };
     activity.progress();
-    let (mut to_primary, mut from_primary) = exchange.into_split();
     let sending = async {
         if is_wanted {
             send_bytes(&mut to_primary, chunk, activity).await?;

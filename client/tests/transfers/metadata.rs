@@ -11,8 +11,8 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     AllocateGroup, ChunkLocation, CommitFile, CreateFile, CreatedFile, DeleteFile, DeleteFiles, EntryPage, FileInfo,
     FileTarget, FoundUpload, GroupHolder, GroupLocations, GroupPage, GroupPlacement, GroupReport, Leadership,
-    ListEntry, ListFiles, LocateGroups, LocateUpload, PrepareFile, PreparedFile, RecordedChunk, ResumeUpload,
-    ResumedUpload, ShowTime, StatFile, StoreFile, UploadDifference, UploadGroup, UploadPage, WhoLeads,
+    ListEntry, ListFiles, LocateGroups, LocateUpload, OpenFile, OpenedFile, PrepareFile, PreparedFile, RecordedChunk,
+    ResumeUpload, ResumedUpload, ShowTime, StatFile, StoreFile, UploadDifference, UploadGroup, UploadPage, WhoLeads,
 };
 use dfs_core::wire::{NodeAddress, Request};
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
@@ -420,6 +420,11 @@ impl Dispatch for Member {
                 StatFile::METHOD => {
                     let find = |r: StatFile| metadata.state.lock().find(&r.target).cloned().ok_or(Refusal::NotFound);
                     answer(inbound, &metadata, Some(node), find).await;
+                }
+                OpenFile::METHOD => {
+                    let find = |r: OpenFile| metadata.state.lock().find(&r.target).cloned().ok_or(Refusal::NotFound);
+                    let open = |r| Ok(OpenedFile { file: find(r)?, locations: GroupPage::default() });
+                    answer(inbound, &metadata, Some(node), open).await;
                 }
                 ListFiles::METHOD => answer(inbound, &metadata, Some(node), |r| Ok(metadata.list(&r))).await,
                 LocateGroups::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.locate(&r)).await,

@@ -55,6 +55,7 @@ crate::requests! {
         32 store_file      StoreFile       => FileInfo         [Client, Metadata];
         33 set_node_mode   SetNodeMode     => ()               [Client, Metadata];
         34 count_copies    CountCopies     => CountedCopies    [Client, Metadata];
+        35 open_file       OpenFile        => OpenedFile       [Client, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

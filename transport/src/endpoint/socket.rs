@@ -21,6 +21,7 @@ const SEND_BYTES_MAX: usize = 65_507;
 pub(super) struct SplittingSocket {
     pub(super) socket: Arc<dyn AsyncUdpSocket>,
     pub(super) traffic: Arc<Traffic>,
+    pub(super) packet_bytes_max: u16,
 }
 
 impl SplittingSocket {
@@ -73,7 +74,8 @@ impl AsyncUdpSocket for SplittingSocket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.socket.max_receive_segments()
+        // quinn allocates this many of the largest packets for each receive, but the kernel never joins more than 64 KiB.
+        self.socket.max_receive_segments().min(usize::from(u16::MAX.div_ceil(self.packet_bytes_max)))
     }
 
     fn may_fragment(&self) -> bool {
@@ -121,7 +123,9 @@ mod tests {
         let destination = (Ipv4Addr::LOCALHOST, 2).into();
         let transmit = Transmit { destination, ecn: None, contents: &contents, segment_size, src_ip: None };
         let traffic = Arc::new(Traffic::default());
-        SplittingSocket { socket: recorder.clone(), traffic: traffic.clone() }.try_send(&transmit).unwrap();
+        SplittingSocket { socket: recorder.clone(), packet_bytes_max: 6500, traffic: traffic.clone() }
+            .try_send(&transmit)
+            .unwrap();
         assert_eq!(traffic.bytes(), (bytes as u64, 0));
         let sends = recorder.0.lock();
         sends.clone()

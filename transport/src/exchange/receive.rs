@@ -99,6 +99,12 @@ impl ReceiveHalf {
         self.payload_left = length;
     }
 
+    /// Returns true if more data has arrived with the last message, so that the peer has not waited for a response.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        self.buffered_bytes > 0
+    }
+
     /// Returns how many bytes of the expected payload are still to be received.
     #[must_use]
     pub fn payload_left(&self) -> u64 {

@@ -1,10 +1,13 @@
 //! The production implementation of [`World`]: real threads, and the operating system's randomness, wall clock and UDP
 //! sockets.
 
+mod job_batches;
+
 use super::lane::{Job, Lane, LaneQueue};
 use super::scope::{Offload, Scope};
 use super::{Entropy, EntropySource, Network, WallClock, World};
 use dfs_core::time::{WallTime, whole_milliseconds};
+use job_batches::JobBatches;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +24,7 @@ impl World {
     #[must_use]
     pub fn production(name: &str) -> World {
         World {
-            scope: Scope::new(name, Arc::new(Threads)),
+            scope: Scope::new(name, Arc::new(Threads::default())),
             wall_clock: Arc::new(SystemWallClock),
             entropy: Entropy::new(SystemEntropy),
             network: Arc::new(UdpNetwork),
@@ -69,7 +72,8 @@ impl Network for UdpNetwork {
     }
 }
 
-struct Threads;
+#[derive(Default)]
+struct Threads(Arc<JobBatches>);
 
 impl Offload for Threads {
     #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
@@ -83,10 +87,8 @@ impl Offload for Threads {
         Lane::new(name, Arc::new(ThreadQueue(sender)))
     }
 
-    #[allow(clippy::disallowed_methods, reason = "the one owner of threads")]
     fn blocking(&self, scope: &Scope, job: Job) {
-        let scope = scope.clone();
-        tokio::task::spawn_blocking(move || perform(&scope, job));
+        self.0.post(scope.clone(), job);
     }
 }
 

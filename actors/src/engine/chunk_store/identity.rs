@@ -18,6 +18,7 @@
 
 use super::record::{Owner, PAGE_BYTES, u32_at, u64_at, u128_at};
 use crate::engine::disk::{Disk, try_read, unreadable};
+use dfs_core::checksum::crc32c;
 use dfs_core::id::{ClusterId, ClusterIdentity, History, StoreId};
 use dfs_core::token::StoreKey;
 use std::io;
@@ -103,7 +104,7 @@ impl Identity {
             put(64, &cluster.history.0.to_le_bytes());
             put(72, &key.0);
         }
-        let crc = crc32c::crc32c(&bytes[..104]);
+        let crc = crc32c(&bytes[..104]);
         bytes[104..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -111,7 +112,7 @@ impl Identity {
     fn decode(bytes: &[u8]) -> Option<Identity> {
         let whole = bytes.len() == BYTES
             && bytes[..8] == MAGIC
-            && crc32c::crc32c(&bytes[..104]) == u32_at(bytes, 104)
+            && crc32c(&bytes[..104]) == u32_at(bytes, 104)
             && u32_at(bytes, 8) == VERSION;
         let membership = || {
             let cluster = ClusterIdentity { id: ClusterId(u128_at(bytes, 48)), history: History(u64_at(bytes, 64)) };

@@ -9,7 +9,7 @@ use super::record::{Position, RecordKey, Trailer};
 use super::segment::Segment;
 use super::shared::SharedStore;
 use bytes::Bytes;
-use dfs_core::checksum::ChunkSums;
+use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::limit::BLOCK_BYTES;
 use std::io;
 use std::sync::Arc;
@@ -150,7 +150,7 @@ impl Record {
             Bytes::from(bytes)
         });
         if let Some(payload) = &whole
-            && crc32c::crc32c(payload) != trailer.sums.crcs[0]
+            && crc32c(payload) != trailer.sums.crcs[0]
         {
             return Err(damaged("its payload fails its checksum"));
         }
@@ -173,7 +173,7 @@ impl Record {
             Err(error) => return Err(unreadable(shared, &self.key, self.location.position, &error)),
         }
         let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
-        let good = buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c::crc32c(block) == *crc);
+        let good = buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc);
         if good { Ok(()) } else { Err(damaged("its payload fails its checksum")) }
     }
 }

@@ -34,7 +34,7 @@
 //!
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
-use dfs_core::checksum::{ChunkSums, Digest, block_count};
+use dfs_core::checksum::{ChunkSums, Digest, block_count, crc32c};
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, StoreId};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use std::fmt;
@@ -189,7 +189,7 @@ impl Header {
         put(88, &u64::from(self.position.segment).to_le_bytes());
         put(96, &self.position.offset.to_le_bytes());
         put(104, &self.sequence.to_le_bytes());
-        let crc = crc32c::crc32c(&bytes[..124]);
+        let crc = crc32c(&bytes[..124]);
         bytes[124..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -199,7 +199,7 @@ impl Header {
     #[must_use]
     pub fn decode(bytes: &[u8], owner: &Owner, position: Position) -> Option<Header> {
         let bytes = bytes.get(..HEADER_BYTES)?;
-        if bytes[..8] != HEADER_MAGIC || crc32c::crc32c(&bytes[..124]) != u32_at(bytes, 124) {
+        if bytes[..8] != HEADER_MAGIC || crc32c(&bytes[..124]) != u32_at(bytes, 124) {
             return None;
         }
         let state = match bytes[10] {
@@ -254,7 +254,7 @@ impl Trailer {
         bytes.extend_from_slice(&self.checksum.0);
         self.sums.crcs.iter().for_each(|crc| bytes.extend_from_slice(&crc.to_le_bytes()));
         self.sums.digests.iter().for_each(|digest| bytes.extend_from_slice(&digest.0));
-        let crc = crc32c::crc32c(&bytes);
+        let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -279,7 +279,7 @@ impl Trailer {
         }
         let (content, crc) = bytes.split_at(bytes.len() - 4);
         let fits = content[..8] == TRAILER_MAGIC
-            && crc32c::crc32c(content) == u32_at(crc, 0)
+            && crc32c(content) == u32_at(crc, 0)
             && u32_at(content, 8) == payload_length
             && u32_at(content, 12) as usize == blocks;
         if !fits {

@@ -9,7 +9,7 @@ use super::record::{
     HEADER_BYTES, Header, Owner, PAGE_BYTES, Position, RecordKey, State, TRAILER_BYTES_MAX, Trailer, ZERO_PAGE,
 };
 use crate::engine::disk::{DiskFile, try_read, unreadable};
-use dfs_core::checksum::Digest;
+use dfs_core::checksum::{Digest, crc32c};
 use dfs_core::limit::BLOCK_BYTES;
 use std::io;
 use std::ops::Range;
@@ -275,7 +275,7 @@ impl<'s> Scan<'s> {
             if filled < window.len() {
                 return Ok(Condition::Damaged(trailer.checksum));
             }
-            let good = window.chunks(BLOCK_BYTES as usize).all(|block| Some(&crc32c::crc32c(block)) == crcs.next());
+            let good = window.chunks(BLOCK_BYTES as usize).all(|block| Some(&crc32c(block)) == crcs.next());
             if !good {
                 return Ok(Condition::Damaged(trailer.checksum));
             }

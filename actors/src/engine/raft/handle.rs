@@ -1,5 +1,7 @@
 //! The handle to the running Raft engine.
 
+mod read;
+
 use super::agreement::KnownDigests;
 use super::clock::ClusterClock;
 use super::elections::Elections;
@@ -13,7 +15,7 @@ use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
 use super::{LEASE_MS, RaftFailure, StateView};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::meta::{Entry, Initialise, LogCommand, MetadataError, StorageNodes};
+use dfs_core::meta::{Entry, Initialise, LogCommand, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
 use dfs_core::time::{ClusterTime, whole_milliseconds};
@@ -24,10 +26,9 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::{OwnedTask, Scope};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
-use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::{Instant as _, RaftMetrics};
+use read::ReadRounds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,8 +37,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
-const READ_WAIT: Duration = Duration::from_secs(1);
 /// Time without an acknowledgement from a quorum after which a leader refuses writes. Another leader has probably been
 /// elected, and new entries would only fill the log.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -66,6 +65,7 @@ pub(super) struct RunningEngine {
     clock: Arc<ClusterClock>,
     pub(super) log: Arc<LogRelease>,
     writes: PendingWrites,
+    reads: ReadRounds,
     states: watch::Receiver<RaftState>,
     _tasks: [OwnedTask<()>; 2],
 }
@@ -145,6 +145,7 @@ impl RunningEngine {
             clock,
             log,
             writes: PendingWrites::default(),
+            reads: ReadRounds::default(),
             states,
             _tasks: tasks,
         }))
@@ -197,60 +198,6 @@ impl RaftHandle {
         let has_quorum = self.0.writes.has_committed_within(QUORUM_SILENCE_MAX)
             || has_quorum(&self.0.raft.metrics().borrow_watched());
         if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
-    }
-
-    /// Waits until [`RaftHandle::view`] includes every write that was acknowledged before this call. A quorum confirms
-    /// that this metadata node is still the leader.
-    ///
-    /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a quorum.
-    pub async fn read_index(&self) -> Result<(), Refusal> {
-        self.check_leads(&self.0.states.borrow())?;
-        let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
-        match timeout(READ_WAIT, self.0.raft.ensure_linearizable(policy)).await {
-            Err(_) => Err(Refusal::Unavailable),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::Fatal(_))) => Err(Refusal::Stopping),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(Refusal::Unavailable),
-        }
-    }
-
-    /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call.
-    ///
-    /// # Errors
-    /// The errors of [`RaftHandle::read_index`] and [`RaftHandle::read_local`].
-    pub async fn read<T, E>(&self, read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static) -> Result<T, Refusal>
-    where
-        T: Send + 'static,
-        E: Into<MetadataError> + Send + 'static,
-    {
-        self.read_index().await?;
-        self.read_local(read).await
-    }
-
-    /// Reads the state of this metadata node, which may be older than the leader's.
-    ///
-    /// # Errors
-    /// The refusal that `read` returns, [`Refusal::Internal`] if the state cannot be read, [`Refusal::Stopping`].
-    pub async fn read_local<T, E>(
-        &self,
-        read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
-    where
-        T: Send + 'static,
-        E: Into<MetadataError> + Send + 'static,
-    {
-        let view = self.view();
-        match self.0.scope.blocking(move || read(&view).map_err(E::into)).await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(MetadataError::Refused(refusal))) => Err(refusal),
-            Ok(Err(MetadataError::State(error))) => {
-                tracing::error!(%error, "the replicated state cannot be read");
-                Err(Refusal::Internal)
-            }
-            Err(_) => Err(Refusal::Stopping),
-        }
     }
 
     /// Returns a snapshot of this metadata node's current state. Reading from it blocks the thread, and fails if the

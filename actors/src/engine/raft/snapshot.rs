@@ -9,6 +9,7 @@ use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::engine::disk::{Disk, DiskFile};
 use crate::engine::key_value::{self, KeyValueView, Pairs};
+use dfs_core::checksum::{crc32c, crc32c_append};
 use dfs_core::meta::SECRET_KEY;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -237,7 +238,7 @@ fn frame_header(kind: u8, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER_BYTES]
 }
 
 fn checksum(kind: u8, payload: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload)
+    crc32c_append(crc32c(&[kind]), payload)
 }
 
 /// Passes all key-value pairs of a metadata state to `take` in pages, except the secret.

@@ -11,6 +11,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::table::Table;
 use bytes::Bytes;
+use dfs_core::checksum::crc32c;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::{Request, Service};
@@ -232,7 +233,7 @@ impl PartsBench {
                 Part::Hop => repeat(2, u64::MAX, self.duration, async |_| self.push(self.content.clone()).await).await,
                 Part::Call => repeat(CALLS, u64::MAX, self.duration, async |_| self.push(Bytes::new()).await).await,
                 Part::Sha256 => self.compute(|bytes| Sha256::digest(bytes)).await,
-                Part::Crc32c => self.compute(crc32c::crc32c).await,
+                Part::Crc32c => self.compute(crc32c).await,
                 Part::AesGcm => self.encrypt().await,
                 Part::Write => {
                     repeat(1, u64::MAX, self.duration, async |number| self.write(number, PIECE_BYTES).await).await

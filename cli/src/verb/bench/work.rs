@@ -198,11 +198,10 @@ impl Bench {
     }
 
     async fn get(&self, name: FileName) -> Result<u64, ClientError> {
-        let file = self.client.stat(FileTarget::Name(name)).await?;
         let request = DownloadRequest { memory: Some(self.memory.clone()), ..DownloadRequest::default() };
-        let mut reader = self.client.download(&file, &request)?;
+        let mut reader = self.client.open(FileTarget::Name(name), &request).await?;
         while reader.next().await?.is_some() {}
-        Ok(file.size)
+        Ok(reader.file().size)
     }
 
     /// Creates `files` empty files, a thousand in each directory.

@@ -242,3 +242,19 @@ pub enum MovedName {
     /// A directory was moved.
     Directory,
 }
+
+/// Looks up a file in order to read it. Saves [`LocateGroups`] for files with a single group of chunks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenFile {
+    /// The file to read.
+    pub target: FileTarget,
+}
+
+/// The reply to [`OpenFile`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenedFile {
+    /// The metadata of the file.
+    pub file: FileInfo,
+    /// The locations of all chunks of the file. Empty if the file has extents or more than one group.
+    pub locations: GroupPage,
+}

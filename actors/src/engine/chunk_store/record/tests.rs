@@ -1,4 +1,5 @@
 use super::*;
+use dfs_core::checksum::crc32c;
 use proptest::prelude::*;
 
 const OWNER: Owner = Owner { store: StoreId(0x1111), mark: 0x2222 };
@@ -29,7 +30,7 @@ fn the_format_is_the_one_of_version_two() {
     // These bytes must never change. If this test fails, existing stores can no longer be read.
     let header = header(100_000).encode();
     assert_eq!(&header[..16], b"DFS-REC\n\x02\x00\x01\x00\x00\x00\x00\x00");
-    assert_eq!(crc32c::crc32c(&header), 0x48674bc7, "residue of a CRC behind its own bytes");
+    assert_eq!(crc32c(&header), 0x48674bc7, "residue of a CRC behind its own bytes");
     assert_eq!(Digest::of(&header).to_string(), HEADER_DIGEST);
     assert_eq!(Digest::of(&trailer(&[9; 100_000]).encode()).to_string(), TRAILER_DIGEST);
 }
@@ -130,7 +131,7 @@ proptest! {
         let whole = header(10);
         let mut bytes = whole.encode();
         bytes[at..at + 4].copy_from_slice(&fields[at..at + 4]);
-        let crc = crc32c::crc32c(&bytes[..124]);
+        let crc = crc32c(&bytes[..124]);
         bytes[124..].copy_from_slice(&crc.to_le_bytes());
         if let Some(header) = Header::decode(&bytes, &OWNER, whole.position) {
             prop_assert!(header.layout.is_possible());
@@ -138,7 +139,7 @@ proptest! {
         let mut bytes = fields;
         bytes[..8].copy_from_slice(b"DFS-END\n");
         bytes[8..12].copy_from_slice(&length.to_le_bytes());
-        let crc = crc32c::crc32c(&bytes[..124]);
+        let crc = crc32c(&bytes[..124]);
         bytes[124..].copy_from_slice(&crc.to_le_bytes());
         prop_assert_eq!(Trailer::decode(&bytes, length), None);
     }

@@ -7,6 +7,8 @@
 //! No sector of a complete group is all zeros: payload with long runs of zeros is masked, and the padding is not zero.
 //! A zero sector inside a group therefore proves that the write of the group never finished.
 
+use dfs_core::checksum::crc32c;
+
 /// Size of a sector in bytes. A disk writes each sector completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 48;
@@ -65,7 +67,7 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     let mut group = vec![0; HEADER_BYTES];
     group.reserve_exact(group_bytes(payload.len()) - HEADER_BYTES);
     group.extend(payload.iter().map(|byte| byte ^ mask));
-    let checksum = crc32c::crc32c(&group[HEADER_BYTES..]);
+    let checksum = crc32c(&group[HEADER_BYTES..]);
     let length = u32::try_from(payload.len()).expect("a group is far smaller than 4 GiB");
     group[..4].copy_from_slice(&MAGIC);
     group[8..16].copy_from_slice(&header.log.to_le_bytes());
@@ -75,7 +77,7 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     group[36..40].copy_from_slice(&length.to_le_bytes());
     group[40..44].copy_from_slice(&checksum.to_le_bytes());
     group[44] = mask;
-    let own = crc32c::crc32c(&group[8..HEADER_BYTES]);
+    let own = crc32c(&group[8..HEADER_BYTES]);
     group[4..8].copy_from_slice(&own.to_le_bytes());
     group.resize(group_bytes(payload.len()), PADDING);
     (group, checksum)
@@ -86,7 +88,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Option<FoundHeader> {
     let header: &[u8; HEADER_BYTES] = bytes.first_chunk()?;
     let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
     let u64_at = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
-    if header[..4] != MAGIC || u32_at(4) != crc32c::crc32c(&header[8..]) {
+    if header[..4] != MAGIC || u32_at(4) != crc32c(&header[8..]) {
         return None;
     }
     Some(FoundHeader {
@@ -106,7 +108,7 @@ pub(super) fn read(segment: &[u8], offset: usize) -> Found {
     let length = found.length as usize;
     let Some(group) = rest.get(..group_bytes(length)) else { return Found::Damaged };
     let payload = &group[HEADER_BYTES..HEADER_BYTES + length];
-    if crc32c::crc32c(payload) == found.checksum {
+    if crc32c(payload) == found.checksum {
         let payload = payload.iter().map(|byte| byte ^ found.mask).collect();
         return Found::Group { header: found.header, payload, checksum: found.checksum, end: offset + group.len() };
     }

@@ -6,6 +6,7 @@ use crate::engine::key_value::{KeyValueError, KeyValueStores};
 use crate::engine::raft::codec::CodecError;
 use crate::engine::raft::snapshot::{SnapshotFile, SnapshotWriter};
 use crate::engine::raft::{DIRECTORY, open_directory};
+use dfs_core::checksum::crc32c;
 use dfs_transport::world::Scope;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
@@ -177,7 +178,7 @@ pub(in crate::engine::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> 
     let mut bytes = [0; 64];
     let length = file.read_at(0, &mut bytes)?;
     let (checksum, content) = bytes[..length].split_first_chunk().ok_or(CodecError::Damaged)?;
-    if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
+    if crc32c(content) != u32::from_le_bytes(*checksum) {
         return Err(CodecError::Damaged.into());
     }
     Ok(codec::decode(content)?)
@@ -185,7 +186,7 @@ pub(in crate::engine::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> 
 
 fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let content = codec::encode(&number);
-    let checksum = crc32c::crc32c(&content).to_le_bytes();
+    let checksum = crc32c(&content).to_le_bytes();
     let file = disk.open(NEW_POINTER, true)?;
     file.set_length(0)?;
     file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;

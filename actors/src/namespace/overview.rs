@@ -73,14 +73,13 @@ impl NamespaceArguments {
     /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
     pub(super) async fn count_copies(&self, request: CountCopies, deadline: Instant) -> Result<CountedCopies, Refusal> {
         self.raft.read_index().await?;
-        let counts = |node: &&NodeRecord| request.without.is_none() || node.mode.stays();
-        let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().filter(counts).cloned().collect();
+        let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let status = self.node_status(&nodes, deadline).await?;
         if status.iter().any(|node| node.health == Health::Unknown) {
             return Err(Refusal::Unavailable);
         }
         let alive = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
-        let alive = alive.map(|(record, _)| record.node).collect();
+        let alive = alive.map(|(record, _)| (record.node, record.mode)).collect();
         self.raft.read_local(move |view| meta::count_copies(view, request, &alive)).await
     }
 

@@ -119,7 +119,8 @@ impl WatcherArguments {
             _ => return Err(Refusal::Unavailable),
         }
         let Heartbeat { incarnation, load, reports, leaving, slow, deleted_before, is_deleting, backup } = heartbeat;
-        let keeps_backups = self.backups.choose(node, !load.refuses_chunks);
+        let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
+        let keeps_backups = self.backups.choose(node, stays && !load.refuses_chunks);
         let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         self.freed.record_space(node, &load);

@@ -11,7 +11,7 @@ use dfs_core::checksum::ChunkSums;
 use dfs_core::id::NodeId;
 use dfs_core::limit::FORWARD_BUFFER_BYTES;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::chunk::{ReplicaWritten, WriteReplica, WriteTrailer};
+use dfs_core::wire::chunk::{ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::ConnectionClass;
 use dfs_transport::world::OwnedTask;
@@ -123,15 +123,20 @@ async fn send_eagerly(
             Piece::Trailer(sums, _) => break sums,
         }
     };
-    let mut exchange = node.peers.open(&destination(replica), ConnectionClass::Bulk, request, deadline).await?;
+    let (mut send, mut receive) =
+        node.peers.open(&destination(replica), ConnectionClass::Bulk, request, deadline).await?.into_split();
     let due = Instant::now();
-    for piece in payload {
-        exchange.send_payload(piece).await?;
-    }
-    exchange.send_message(&WriteTrailer { sums }).await?;
-    exchange.finish().await?;
-    already_held(&mut exchange).await?;
-    let written = exchange.receive_message().await?;
+    let sending = async {
+        for piece in payload {
+            send.send_payload(piece).await?;
+        }
+        send.send_message(&WriteTrailer { sums }).await?;
+        send.finish()
+    };
+    // If the replica does not want the bytes, its answer says why.
+    let _ = sending.await;
+    while let WriteAnswer::Waiting = receive.receive_message().await? {}
+    let written = receive.receive_message().await?;
     node.record_latency(replica, due.elapsed());
     Ok(written)
 }

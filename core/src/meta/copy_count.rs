@@ -1,27 +1,34 @@
 //! Counts the live copies of chunks, and finds the names of the files that lack some.
 
-use super::error::StateError;
+use super::error::{MetadataError, StateError};
 use super::record::{FileRecord, read};
 use super::view::StateReader;
 use super::{extent, group_facts, key, scan_groups, tree};
 use crate::id::{FileId, NodeId};
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use crate::name::FileName;
+use crate::refusal::Refusal;
 use crate::repair::{FileStatus, GroupFacts, GroupScan, ScanRange};
-use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk};
-use std::collections::BTreeSet;
+use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk, NodeMode};
+use std::collections::BTreeMap;
+
+/// No key of a group or of its index entries is longer.
+const CURSOR_BYTES_MAX: usize = 64;
 
 /// Counts the copies of the next chunks on the storage nodes `live`. Checks the chunks of files with a name. With
 /// [`CountCopies::without`], it also checks those of open uploads and of files that can be restored.
 ///
 /// # Errors
-/// Fails if the state cannot be read.
+/// [`Refusal::Malformed`] for an impossible cursor. Also fails if the state cannot be read.
 pub fn count_copies(
     view: &dyn StateReader,
     request: CountCopies,
-    live: &BTreeSet<NodeId>,
-) -> Result<CountedCopies, StateError> {
+    live: &BTreeMap<NodeId, NodeMode>,
+) -> Result<CountedCopies, MetadataError> {
     let CountCopies { without, after } = request;
+    if after.as_ref().is_some_and(|cursor| cursor.0.len() > CURSOR_BYTES_MAX) {
+        return Err(Refusal::Malformed.into());
+    }
     let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
     let (places, next) = scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
     let mut groups = group_facts(view, &places)?;
@@ -38,18 +45,23 @@ pub fn count_copies(
     Ok(page)
 }
 
-fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeSet<NodeId>) -> ChunkTotals {
+fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId, NodeMode>) -> ChunkTotals {
     let mut totals = ChunkTotals::default();
     for (group, chunk) in groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk))) {
         let holders = || chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
         if without.is_some_and(|without| holders().all(|node| node != without)) {
             continue;
         }
-        let copies = holders().filter(|node| Some(*node) != without && live.contains(node)).count();
+        let others = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
+        let copies = others().filter(|mode| without.is_none() || mode.stays()).count();
         let under_replicated = u64::from(copies < usize::from(group.replication));
         let under_replicated_bytes = under_replicated * u64::from(chunk.length);
-        totals +=
-            ChunkTotals { chunks: 1, under_replicated, under_replicated_bytes, unavailable: u64::from(copies == 0) };
+        totals += ChunkTotals {
+            chunks: 1,
+            under_replicated,
+            under_replicated_bytes,
+            unavailable: u64::from(others().next().is_none()),
+        };
     }
     totals
 }

@@ -96,7 +96,10 @@ fn add_copy(
     let before = counted(tx, group, slot)?;
     // The new copy counts as verified only when its own node reports this.
     group.add_holders(slot, &[placed(&target)]);
-    let Some(replaced) = copy.replaces.filter(|replaced| *replaced != copy.target) else { return Ok(Some(None)) };
+    // A node that has begun to drain since the order may be switched off already.
+    let Some(replaced) = copy.replaces.filter(|replaced| *replaced != copy.target && target.mode.stays()) else {
+        return Ok(Some(None));
+    };
     // A replaced copy that still counts is removed only if enough others remain. If the order assumed that the copy was
     // lost with its store, the copy stays: the node has made a new one since.
     let after = counted(tx, group, slot)?;

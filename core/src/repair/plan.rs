@@ -133,6 +133,8 @@ struct ChunkNeed<'g> {
     live: u32,
     /// True if the file was deleted or replaced.
     removed: bool,
+    /// True if one more copy is enough, so that it can replace one on a draining node.
+    needs_one: bool,
     missing: u32,
     wait: Option<WaitReason>,
 }
@@ -154,7 +156,7 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
         let mut missing = need.missing;
         let mut why = need.wait;
         while missing > 0 && why.is_none() {
-            match next_copy(need.chunk, situation, leases) {
+            match next_copy(need, situation, leases) {
                 Ok((source, task)) => {
                     plan.orders.push((source, task));
                     missing -= 1;
@@ -207,7 +209,14 @@ fn need<'g>(
     } else {
         None
     };
-    Some(ChunkNeed { chunk, live, removed, missing: if unplanned == 0 { missing } else { unplanned }, wait })
+    Some(ChunkNeed {
+        chunk,
+        live,
+        removed,
+        needs_one: missing == 1,
+        missing: if unplanned == 0 { missing } else { unplanned },
+        wait,
+    })
 }
 
 /// Returns true if the file is an upload that has made progress recently. The missing copies are then left to the
@@ -229,7 +238,7 @@ fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterVi
 /// Plans one copy of a chunk. Returns the order and the node that sends the copy, or the reason why the chunk has to
 /// wait.
 fn next_copy(
-    chunk: &ChunkFacts,
+    &ChunkNeed { chunk, needs_one, .. }: &ChunkNeed<'_>,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
@@ -241,6 +250,7 @@ fn next_copy(
     let target = target(chunk, situation, leases)?;
     let node = situation.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
     let (replaces, reason) = replaced(chunk, situation, leases);
+    let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
     let copy = CopyOrder { target, incarnation: node.incarnation, drops: node.drops, replaces, reason };
     let (from, bytes) = ((source, sender.incarnation), u64::from(chunk.length));
     leases.grant_copy(chunk.chunk, chunk.epoch, from, &copy, bytes, situation.now);

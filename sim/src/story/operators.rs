@@ -19,6 +19,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("The copies of a node in maintenance are replaced only when its time is over (90)."),
         story("maintenance-and-failure", 3, 5, maintenance_and_failure)
             .shows("Maintenance does not delay the repair of chunks that have lost their majority (90)."),
+        story("drain-and-maintenance", 3, 5, drain_and_maintenance)
+            .shows("A drain does not end while a chunk of the node lacks a copy elsewhere (88)."),
     ]
 }
 
@@ -95,4 +97,17 @@ async fn maintenance_and_failure(stage: &Stage<'_>) {
         stage.inject(PowerCut, node).await;
     }
     stage.expect_status("each chunk has a majority again", |status| status.repair.copies_made >= 5).await;
+}
+
+async fn drain_and_maintenance(stage: &Stage<'_>) {
+    stage.upload("a", kib(300)).await;
+    stage.expect_copies("a", 3).await;
+    let away = stage.begin_maintenance(Holder("a", 0, 0), minutes(3)).await;
+    stage.inject(PowerCut, away).await;
+    stage.expect_health(away, Health::Dead).await;
+    let node = stage.set_mode(Holder("a", 0, 1), Draining).await;
+    stage.within(minutes(4)).until_drained(node).await;
+    stage.inject(PowerCut, node).await;
+    stage.expect_health(node, Health::Suspect).await;
+    stage.within(super::seconds(1)).expect_at_risk(&[]).await;
 }

@@ -118,7 +118,7 @@ impl DrainArgs {
                 return activate(client, node).await;
             }
             client.set_node_mode(node.id, NodeMode::Draining).await?;
-            note(format_args!("{node} is draining, and gets no new chunks"));
+            note(format_args!("{node} is draining, and is not chosen for new chunks"));
             if self.no_wait { Ok(()) } else { follow_drain(client, node).await }
         })
     }
@@ -160,8 +160,9 @@ impl RemoveArgs {
             }
             let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
             if left.unavailable > 0 && !self.force {
-                return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}"))
-                    .hint("start and drain it, or give up these files with --force; `dfs-cli fsck` lists them"));
+                return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}")).hint(
+                    "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
+                ));
             }
             client.set_node_mode(node.id, NodeMode::Removed).await?;
             match left.unavailable {
@@ -197,18 +198,23 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
     loop {
         let counting = Instant::now();
         let left = client.count_copies(Some(node.id), drop).await?;
-        if find(client, node).await?.mode != NodeMode::Draining {
+        let info = find(client, node).await?;
+        if info.mode != NodeMode::Draining {
             return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
         }
         if left.under_replicated == 0 {
-            note(format_args!("{node} may be switched off; then run `dfs-cli nodes remove {node}`"));
+            note(format_args!(
+                "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
+            ));
             return Ok(());
         }
         let (chunks, bytes) = (count(left.under_replicated, "chunk", "chunks"), left.under_replicated_bytes);
         most_bytes = bytes.max(most_bytes);
         let repair = client.status().await?.repair;
-        let stuck = repair.held_back.into_keys().find(|why| why.is_stuck() && repair.copies_under_way == 0);
-        let waits = stuck.or((!repair.listened).then_some(WaitReason::Listening));
+        let stuck = repair.held_back.into_keys().find(|_| repair.copies_under_way == 0);
+        let is_lost = info.health == Health::Dead && left.unavailable > 0;
+        let waits =
+            stuck.or(is_lost.then_some(WaitReason::NoCopyLeft)).or((!repair.listened).then_some(WaitReason::Listening));
         let waits = waits.map(|why| format!("; {why}")).unwrap_or_default();
         let line = format!("{chunks} ({}) to move{waits}", ByteCount(bytes));
         if line != printed {

@@ -68,8 +68,8 @@ pub struct SetNodeMode {
 /// Counts the live copies of the next chunks. Reads only metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountCopies {
-    /// If present, only the chunks on this storage node are checked, and only copies on other nodes that stay in the cluster
-    /// count.
+    /// If present, only the chunks on this storage node are checked, and its copies do not count. Copies on other
+    /// draining nodes then keep a chunk available, but not fully replicated.
     pub without: Option<NodeId>,
     /// Where the previous page ended; absent for the first page.
     pub after: Option<ScanCursor>,

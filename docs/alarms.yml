@@ -43,6 +43,17 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the leader changes often: check the network and the disks of the metadata nodes"
+      - alert: DfsCertificateExpires
+        expr: dfs_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires within 30 days; see dfs-cli certs renew"
+      - alert: DfsStorageNodeUnreachable
+        expr: max(dfs_storage_nodes_unreachable) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "storage nodes cannot reach another one; see dfs-cli status"
       - alert: DfsStorageNodeDead
         expr: max by (node) (dfs_storage_node_dead) > 0
         for: 1m

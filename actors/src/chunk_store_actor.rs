@@ -11,7 +11,6 @@ use crate::engine::chunk_store::ChunkStore;
 use crate::listener::{AdmittedRequest, Route};
 use crate::meter::Meter;
 use crate::seat::Seat;
-use crate::share::ClientShares;
 use crate::storage_node::StorageNode;
 use crate::transfer::{check, held, primary_write, read, replica_write};
 use dfs_core::limit::{
@@ -23,6 +22,7 @@ use dfs_core::wire::chunk::{CheckCopies, HeldChunks, ReadChunk, WriteChunk, Writ
 use dfs_core::wire::request::{CHUNKS, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_transport::identity::PeerIdentity;
+use dfs_transport::share::ClientShares;
 use dfs_transport::world::OwnedTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;

@@ -13,6 +13,7 @@
 //! gives up and the node ends with the reason.
 
 mod deletion;
+mod probe;
 
 use crate::backup_actor::BackupHandle;
 use crate::engine::chunk_store::{StoreError, StoreMembership};
@@ -23,6 +24,7 @@ use crate::storage_node::StorageNode;
 use deletion::Deletion;
 use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
+use dfs_core::refusal::Refusal;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
 use dfs_core::wire::metadata::StorageLoad;
@@ -31,6 +33,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::world::OwnedTask;
+use probe::Probes;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,6 +50,9 @@ const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
 const CALL_WITHIN: Duration = Duration::from_secs(5);
 /// The average pause before the next request if a request has failed, or if reports about chunks are ready to send.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Number of missed heartbeats after which the node logs a warning.
+const MISSED_HEARTBEATS: u32 = 3;
 
 /// A message to the [`HeartbeatActor`].
 pub enum HeartbeatMessage {
@@ -87,6 +93,8 @@ pub struct HeartbeatArguments {
     pub endpoint: Endpoint,
     /// A random number for this start of the process. The leader uses it to recognise a repeated registration.
     pub boot: BootId,
+    /// True if the operator allows the node's data directory to replace an earlier one.
+    pub may_replace: bool,
     /// The address at which clients and other nodes can connect to this node.
     pub address: SocketAddr,
     /// The configured addresses of metadata nodes, used to find the leader.
@@ -145,9 +153,17 @@ impl HeartbeatArguments {
     /// `leaving` receives the reply ports of [`HeartbeatMessage::Leave`].
     async fn run(&self, mut leaving: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+        let mut refused_since = None;
         loop {
             let registered = match self.register(&leader).await {
                 Ok(registered) => registered,
+                // The other process may just have ended. It is certainly alive if it has sent a heartbeat since the first try.
+                Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse { silent, .. })))
+                    if refused_since.get_or_insert_with(Instant::now).elapsed() < silent + CALL_WITHIN =>
+                {
+                    sleep(self.soon()).await;
+                    continue;
+                }
                 Err(error) if error.is_final() => return error,
                 Err(error) => {
                     tracing::info!(%error, "cannot register yet; trying again");
@@ -155,6 +171,7 @@ impl HeartbeatArguments {
                     continue;
                 }
             };
+            refused_since = None;
             if let Err(error) = self.send_heartbeat(&leader, &registered, &mut leaving).await {
                 return error;
             }
@@ -172,10 +189,14 @@ impl HeartbeatArguments {
     ) -> Result<(), HeartbeatError> {
         let mut deletion = Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
         let mut newest_order = OrderMark::NONE;
+        let mut probes = Probes::default();
+        let (mut interval, mut answered, mut is_cut_off) =
+            (registered.settings.heartbeat_interval(), Instant::now(), false);
         let (mut is_leaving, mut waiting) = (false, Vec::new());
         loop {
             let began = Instant::now();
-            let outcome = leader.call(&self.heartbeat(registered, is_leaving, &deletion), |_| CALL_WITHIN).await;
+            let outcome =
+                leader.call(&self.heartbeat(registered, is_leaving, &deletion, &probes), |_| CALL_WITHIN).await;
             if !is_leaving && self.endpoint.cluster() != Some(registered.cluster) {
                 return Ok(());
             }
@@ -183,7 +204,11 @@ impl HeartbeatArguments {
             match outcome {
                 Ok(reply) => {
                     self.meter.answered.record(began.elapsed());
-                    let interval = reply.settings.heartbeat_interval();
+                    if std::mem::take(&mut is_cut_off) {
+                        tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
+                    }
+                    (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
+                    probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
                     waiting.drain(..).for_each(|port: RpcReplyPort<()>| drop(port.send(())));
                     if self.node.reports.is_empty() {
@@ -197,6 +222,10 @@ impl HeartbeatArguments {
                         return Err(error);
                     }
                     tracing::debug!(%error, "a heartbeat failed; trying again");
+                    if !is_cut_off && answered.elapsed() >= interval * MISSED_HEARTBEATS {
+                        is_cut_off = true;
+                        tracing::warn!(%error, "cannot reach the metadata leader; this node keeps trying");
+                    }
                 }
             }
             let urgent = async {
@@ -220,6 +249,7 @@ impl HeartbeatArguments {
         let request = Register {
             boot: self.boot,
             store: store.id(),
+            may_replace: self.may_replace,
             cluster: store.cluster(),
             address: self.address,
             load: store.load(),
@@ -245,7 +275,7 @@ impl HeartbeatArguments {
         Ok(registered)
     }
 
-    fn heartbeat(&self, registered: &Registered, leaving: bool, deletion: &Deletion) -> Heartbeat {
+    fn heartbeat(&self, registered: &Registered, leaving: bool, deletion: &Deletion, probes: &Probes) -> Heartbeat {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
@@ -257,7 +287,8 @@ impl HeartbeatArguments {
         let pending_copies = replicator.pending() + unknown as u64;
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
         let unknown_chunks = self.scrub.unknown_chunks();
-        let load = StorageLoad { pending_copies, backup_age_ms, unknown_chunks, ..store.load() };
+        let certificate_expires = Some(self.endpoint.certificate_expires());
+        let load = StorageLoad { pending_copies, certificate_expires, backup_age_ms, unknown_chunks, ..store.load() };
         let Registered { cluster, incarnation, .. } = *registered;
         let backup = self.backups.last_entry(cluster.history);
         Heartbeat {
@@ -266,6 +297,7 @@ impl HeartbeatArguments {
             reports,
             leaving,
             slow: latencies.slow(),
+            unreached: probes.unreached(),
             deleted_before: deletion.deleted_before(),
             is_deleting: deletion.is_running(),
             backup,

@@ -17,7 +17,6 @@ pub mod repair_scheduler;
 pub mod replicator;
 pub mod scrub_actor;
 pub mod seat;
-pub mod share;
 pub mod storage_node;
 pub mod supervisor;
 mod token_issuer;

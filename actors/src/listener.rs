@@ -15,7 +15,6 @@
 
 use crate::meter::{Meter, RequestMeasurement};
 use crate::seat::Seat;
-use crate::share::ClientShares;
 use crate::supervisor::fail_when;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
@@ -25,6 +24,7 @@ use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;
 use dfs_transport::identity::PeerIdentity;
+use dfs_transport::share::ClientShares;
 use dfs_transport::world::{OwnedTask, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef, Message};
 use std::future::Future;
@@ -202,12 +202,12 @@ impl Router {
 
 /// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
 fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeForwarded { client, request } = inbound.decode()?;
+    let ServeForwarded { client, is_admin, request } = inbound.decode()?;
     // A request cannot be forwarded twice.
     if request.method == ForwardRequest::METHOD {
         return Err(Refusal::Malformed);
     }
-    let client = PeerIdentity::new(inbound.peer.domain, Role::Client, &client);
+    let client = PeerIdentity::new(inbound.peer.domain, if is_admin { Role::Admin } else { Role::Client }, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())

@@ -58,6 +58,8 @@ pub enum WatcherMessage {
     Registered(Arc<StorageNodes>),
     /// Reply with those of the given storage nodes that can store new chunks.
     Candidates(Vec<NodeId>, RpcReplyPort<Vec<PlacementCandidate>>),
+    /// Reply with the storage nodes that this one should try to reach.
+    Probed(NodeId, RpcReplyPort<Vec<NodeId>>),
     /// Reply with the status of each of the given storage nodes, in the same order.
     Status(Vec<NodeId>, RpcReplyPort<Vec<NodeStatus>>),
 }
@@ -75,6 +77,8 @@ pub struct ReceivedHeartbeat {
     pub leaving: bool,
     /// Other storage nodes that are slow to store the sender's copies.
     pub slow: Vec<SlowPeer>,
+    /// Other storage nodes that the sender cannot reach.
+    pub unreached: Vec<NodeId>,
 }
 
 /// A handle to the [`NodeWatcher`], which stays valid when the actor restarts.
@@ -117,6 +121,8 @@ pub struct WatcherArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the registered nodes.
     pub raft: RaftHandle,
+    /// The handle through which others reach this actor.
+    pub handle: WatcherHandle,
     /// Plans copies when nodes fail. The watcher sends it the health of all storage nodes.
     pub repair: RepairHandle,
     /// Chooses the storage nodes that keep backups of the metadata.
@@ -183,6 +189,7 @@ impl WatcherState {
                 available_bytes: load.available_bytes,
                 writes: load.writes,
                 takes_chunks: !load.refuses_chunks,
+                is_reachable: tracker.unreachable(record.node, now).is_none(),
             };
             (record.node, facts)
         };
@@ -231,9 +238,10 @@ impl Actor for NodeWatcher {
             }
             (WatcherMessage::SettingsChanged(settings), Some(tracker)) => tracker.change_settings(settings, now),
             (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
-                let ReceivedHeartbeat { node, incarnation, load, leaving, slow } = heartbeat;
+                let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } = heartbeat;
                 tracker.record_heartbeat(node, incarnation, load, leaving, now);
                 tracker.record_slow_peers(node, slow, now);
+                tracker.record_unreached(node, &unreached, now);
                 state.update([node]);
             }
             (WatcherMessage::Registered(nodes), _) => {
@@ -242,6 +250,9 @@ impl Actor for NodeWatcher {
             }
             (WatcherMessage::Candidates(nodes, port), tracker) => {
                 let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.candidates(nodes, now)));
+            }
+            (WatcherMessage::Probed(node, port), tracker) => {
+                let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.probed_by(node, now)));
             }
             (WatcherMessage::Status(nodes, port), tracker) => {
                 let status = |node| tracker.as_ref().map(|tracker| tracker.status(node, now)).unwrap_or_default();

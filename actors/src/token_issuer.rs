@@ -67,7 +67,7 @@ impl TokenIssuer {
     }
 
     /// Returns the addresses of these storage nodes, without those that never registered.
-    fn addresses(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeAddress> {
+    pub fn addresses(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeAddress> {
         let known = nodes.into_iter().filter_map(|node| self.nodes.get(node));
         known.map(|record| NodeAddress { node: record.node, address: record.address }).collect()
     }

@@ -8,10 +8,12 @@
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::local_file;
+use crate::moment::utc;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
 use dfs_transport::world::World;
+use std::fmt::Display;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -79,6 +81,26 @@ impl CertificateDirectory {
         Ok(files)
     }
 
+    /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
+    pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
+        let authority = self.authority()?;
+        let entries = std::fs::read_dir(&self.0).map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
+        let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.sort();
+        let mut renewed = Vec::new();
+        for certificate in paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "pem")) {
+            let old =
+                read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
+            let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
+            let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
+            let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+            let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
+            self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+            renewed.push(files.certificate);
+        }
+        Ok(renewed)
+    }
+
     /// Creates the certificate authority and the certificates of a client and of `nodes`, unless they exist. Renews
     /// certificates that expire soon. Returns the paths of all new certificates.
     pub fn complete(
@@ -93,7 +115,7 @@ impl CertificateDirectory {
         }
         let authority = self.authority()?;
         let now = world.wall_clock.now();
-        let client = (Role::Client, CLIENT.to_owned(), self.files("client"));
+        let client = (Role::Admin, CLIENT.to_owned(), self.files("client"));
         let nodes = nodes.into_iter().map(|(role, name)| {
             let files = self.files(&format!("{role}-{name}"));
             (role, name, files)
@@ -124,6 +146,13 @@ impl CertificateDirectory {
 /// Returns how long a certificate remains valid. Zero if it has expired.
 pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(not_after.0.saturating_sub(now.0))
+}
+
+/// Returns a warning if the certificate of `owner` has less than 30 days left.
+pub fn expiry_warning(owner: &impl Display, expires: WallTime, now: WallTime) -> Option<String> {
+    let warning =
+        || format!("the certificate of {owner} is valid only until {} UTC; see `dfs-cli certs renew`", utc(expires));
+    (remaining(expires, now) < 30 * DAY).then(warning)
 }
 
 /// Reads a certificate file and returns its contents, such as the owner and the validity.
@@ -166,6 +195,17 @@ fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use dfs_transport::identity::Identity;
+
+    #[tokio::test]
+    async fn only_certificates_of_the_own_authority_are_renewed() {
+        let (world, own, other) =
+            (World::production("test"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for directory in [&own, &other] {
+            CertificateDirectory::new(directory.path()).complete(&world, []).unwrap();
+        }
+        std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
+        assert_eq!(CertificateDirectory::new(own.path()).renew(&world, 30).unwrap(), [own.path().join("client.pem")]);
+    }
 
     #[tokio::test]
     async fn keys_are_for_their_owner_alone() {

@@ -152,7 +152,7 @@ mod tests {
             ("dfs-cli list --delimiter x", "possible values: /"),
             ("dfs-cli list --limit x", "invalid digit"),
             ("dfs-cli cluster kill storage-x", "metadata-1 or storage-2"),
-            ("dfs-cli certs issue --role king --name 1", "metadata, storage or client"),
+            ("dfs-cli certs issue --role king --name 1", "metadata, storage, client or admin"),
             ("dfs-cli node metadata --members 1=10.0.0.1:7001", "--init"),
             ("dfs-cli nodes client-1", "metadata-1 or storage-2"),
             ("dfs-cli bench everything", "possible values"),

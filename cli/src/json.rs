@@ -82,6 +82,7 @@ pub fn storage_node(node: &StorageNodeInfo) -> Value {
         "mode": node.mode.to_string(),
         "read_only": node.load.map(|load| load.refuses_chunks),
         "slow": node.slow,
+        "unreachable": node.unreachable.is_some(),
     })
 }
 

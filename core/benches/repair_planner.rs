@@ -32,6 +32,7 @@ fn nodes() -> KnownNodes {
         generation: 0,
         drops: 0,
         mode: Default::default(),
+        is_reachable: true,
         health: if node == DEAD { Health::Dead } else { Health::Alive },
         available_bytes: (1_u64 << 40) + (node << 30),
         writes: 0,

@@ -252,11 +252,19 @@ pub enum Role {
     Storage,
     /// A client, which reads and writes files.
     Client,
+    /// A client that can also change the cluster: its settings and its nodes.
+    Admin,
 }
 
 impl Role {
     /// All roles, in the order of their encoding in messages.
-    pub const ALL: [Role; 3] = [Role::Metadata, Role::Storage, Role::Client];
+    pub const ALL: [Role; 4] = [Role::Metadata, Role::Storage, Role::Client, Role::Admin];
+
+    /// Returns true for the roles that use the cluster, and false for those of its nodes.
+    #[must_use]
+    pub fn is_client(self) -> bool {
+        matches!(self, Role::Client | Role::Admin)
+    }
 
     /// Returns the role as written in certificates and settings, such as `storage`.
     #[must_use]
@@ -265,6 +273,7 @@ impl Role {
             Role::Metadata => "metadata",
             Role::Storage => "storage",
             Role::Client => "client",
+            Role::Admin => "admin",
         }
     }
 }
@@ -282,7 +291,7 @@ impl FromStr for Role {
         Role::ALL.into_iter().find(|role| role.word() == text).ok_or_else(|| InvalidId {
             kind: "role",
             text: text.to_owned(),
-            expected: "metadata, storage or client",
+            expected: "metadata, storage, client or admin",
         })
     }
 }
@@ -324,7 +333,7 @@ impl FromStr for NodeName {
             let (role, id) = text.split_once('-')?;
             let name = NodeName { role: role.parse().ok()?, id: id.parse().ok()? };
             // Refuses `metadata-01` and `metadata-+1`, so that each node has only one name.
-            (name.role != Role::Client && name.id.0 > 0 && name.to_string() == text).then_some(name)
+            (!name.role.is_client() && name.id.0 > 0 && name.to_string() == text).then_some(name)
         };
         let expected = "a name such as metadata-1 or storage-2";
         read().ok_or_else(|| InvalidId { kind: "node name", text: text.to_owned(), expected })

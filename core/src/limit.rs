@@ -178,6 +178,8 @@ pub const CLUSTER_TIME_KEPT_MS: u64 = 60 * 1000;
 
 /// Maximum number of slow nodes that a storage node reports with one heartbeat.
 pub const SLOW_PEERS_REPORTED_MAX: usize = 8;
+/// Number of other storage nodes that each storage node tries to reach regularly.
+pub const PROBED_NODES: usize = 2;
 
 /// Maximum number of bytes that a storage node buffers for each replica to which it forwards a chunk from a client.
 pub const FORWARD_BUFFER_BYTES: usize = 1024 * 1024;

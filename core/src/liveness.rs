@@ -8,7 +8,7 @@
 //! are durations since any fixed moment.
 
 use crate::id::{Incarnation, NodeId};
-use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS};
+use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS, PROBED_NODES};
 use crate::placement::PlacementCandidate;
 use crate::settings::ClusterSettings;
 use crate::slowness::{PeerReports, SlowPeer};
@@ -29,6 +29,8 @@ pub struct HealthTracker {
     last_active_at: Duration,
     heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     slow_peers: PeerReports,
+    /// Since when the first node cannot be reached by the second one.
+    unreached: BTreeMap<(NodeId, NodeId), Duration>,
     history: BTreeMap<NodeId, VecDeque<HealthChange>>,
 }
 
@@ -56,6 +58,17 @@ pub struct NodeStatus {
     pub slow_for: Vec<(NodeId, SlowPeer)>,
     /// True if enough other nodes report this node as slow. It then gets less work.
     pub slow: bool,
+    /// Present if the node is alive, but other storage nodes cannot reach it.
+    pub unreachable: Option<Unreachable>,
+}
+
+/// The reports about a storage node that others cannot reach. It is chosen last for new chunks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unreachable {
+    /// The storage nodes that have tried.
+    pub by: Vec<NodeId>,
+    /// Time since this leader received the first of their reports.
+    pub time: Duration,
 }
 
 /// One change of a storage node's health.
@@ -117,6 +130,7 @@ impl HealthTracker {
             last_active_at: became_leader_at,
             heartbeats: BTreeMap::new(),
             slow_peers: PeerReports::default(),
+            unreached: BTreeMap::new(),
             history: BTreeMap::new(),
         }
     }
@@ -170,6 +184,35 @@ impl HealthTracker {
     /// Records which other storage nodes the node `reporter` reports as slow.
     pub fn record_slow_peers(&mut self, reporter: NodeId, slow: Vec<SlowPeer>, now: Duration) {
         self.slow_peers.record(reporter, slow, now);
+    }
+
+    /// Returns the nodes that a storage node should try to reach: the next live ones in a ring, ordered by id.
+    #[must_use]
+    pub fn probed_by(&self, node: NodeId, now: Duration) -> Vec<NodeId> {
+        let ring = self.heartbeats.range(node..).chain(self.heartbeats.range(..node)).map(|(other, _)| *other);
+        ring.filter(|other| *other != node && self.health(*other, now) == Health::Alive).take(PROBED_NODES).collect()
+    }
+
+    /// Records which of its [`HealthTracker::probed_by`] the node `reporter` cannot reach.
+    pub fn record_unreached(&mut self, reporter: NodeId, unreached: &[NodeId], now: Duration) {
+        let mut failed = self.probed_by(reporter, now);
+        failed.retain(|node| unreached.contains(node));
+        self.unreached.retain(|(node, by), _| *by != reporter || failed.contains(node));
+        for node in failed {
+            self.unreached.entry((node, reporter)).or_insert(now);
+        }
+    }
+
+    /// Returns the reports about a live node if none of the nodes that try can reach it. One report alone may be caused by the
+    /// network of its sender.
+    #[must_use]
+    pub fn unreachable(&self, node: NodeId, now: Duration) -> Option<Unreachable> {
+        let is_alive = |node| self.health(node, now) == Health::Alive;
+        let reports =
+            self.unreached.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).filter(|((_, by), _)| is_alive(*by));
+        let time = now.saturating_sub(reports.clone().map(|(_, since)| *since).min()?);
+        let by: Vec<NodeId> = reports.map(|((_, by), _)| *by).collect();
+        (by.len() >= PROBED_NODES && is_alive(node)).then_some(Unreachable { by, time })
     }
 
     /// Returns the health of a registered storage node.
@@ -243,6 +286,7 @@ impl HealthTracker {
             history: self.history.get(&node).into_iter().flatten().copied().collect(),
             slow_for: self.slow_peers.about(node, now),
             slow: self.is_slow(node, now),
+            unreachable: self.unreachable(node, now),
         }
     }
 
@@ -259,7 +303,7 @@ impl HealthTracker {
     pub fn candidates(&self, registered: impl IntoIterator<Item = NodeId>, now: Duration) -> Vec<PlacementCandidate> {
         let candidate = |node| {
             let fresh = match self.health(node, now) {
-                Health::Alive => true,
+                Health::Alive => self.unreachable(node, now).is_none(),
                 Health::Unknown => false,
                 Health::Suspect | Health::Dead => return None,
             };

@@ -20,8 +20,7 @@ pub struct PlacementCandidate {
     pub available_bytes: u64,
     /// Number of chunk writes in progress on the node.
     pub writes: u32,
-    /// True if the node has recently sent a heartbeat. Other nodes are chosen only if there are too few with
-    /// heartbeats.
+    /// True if the node has recently sent a heartbeat and can be reached. Other nodes are chosen only if there are too few.
     pub fresh: bool,
     /// True if other nodes report this node as slow. It is then chosen less often.
     pub slow: bool,

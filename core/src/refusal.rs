@@ -10,6 +10,8 @@ use crate::limit::NAME_BYTES_MAX;
 use crate::settings::InvalidSettings;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 /// The reason why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -202,6 +204,17 @@ pub enum Refusal {
         /// Number of other storage nodes that stay in the cluster.
         left: u32,
     },
+    /// Another process with the number of this storage node is alive.
+    #[error("the process at {address} has the same node number, and sends heartbeats")]
+    NodeInUse {
+        /// The address of that process.
+        address: SocketAddr,
+        /// Time since its last heartbeat.
+        silent: Duration,
+    },
+    /// The storage node has registered with another data directory before.
+    #[error("the node had another disk before; if this one replaces it, start the node once with --join")]
+    OtherStore,
 }
 
 impl Refusal {

@@ -71,6 +71,8 @@ pub struct NodeFacts {
     pub writes: u32,
     /// True if the node accepts new chunks.
     pub takes_chunks: bool,
+    /// False if other storage nodes cannot reach the node. It is then chosen last.
+    pub is_reachable: bool,
 }
 
 /// What the repair planner knows about a group of chunks.

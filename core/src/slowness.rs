@@ -130,7 +130,12 @@ fn lower_median(latencies: &BTreeMap<NodeId, Duration>) -> Duration {
 
 /// The leader's record of which storage nodes report which others as slow.
 #[derive(Clone, Debug, Default)]
-pub struct PeerReports(BTreeMap<NodeId, PeerReport>);
+pub struct PeerReports {
+    /// When each node has reported last.
+    reported: BTreeMap<NodeId, Duration>,
+    /// Only the reports that name a slow node, because each placement reads them for every node.
+    reports: BTreeMap<NodeId, PeerReport>,
+}
 
 /// The last report of one storage node about slow nodes.
 #[derive(Clone, Debug)]
@@ -145,14 +150,15 @@ impl PeerReports {
     pub fn record(&mut self, reporter: NodeId, mut slow: Vec<SlowPeer>, now: Duration) {
         slow.truncate(SLOW_PEERS_REPORTED_MAX);
         slow.retain(|peer| peer.node != reporter);
-        self.0.insert(reporter, PeerReport { at: now, slow });
-        self.0.retain(|_, report| now < report.at + REMEMBERED);
+        self.reported.insert(reporter, now);
+        self.reports.insert(reporter, PeerReport { at: now, slow });
+        self.reports.retain(|_, report| !report.slow.is_empty() && now < report.at + REMEMBERED);
     }
 
     /// Returns the recent reports that `node` is slow, each with the id of the node that sent it.
     #[must_use]
     pub fn about(&self, node: NodeId, now: Duration) -> Vec<(NodeId, SlowPeer)> {
-        let recent = self.0.iter().filter(|(_, report)| now < report.at + REMEMBERED);
+        let recent = self.reports.iter().filter(|(_, report)| now < report.at + REMEMBERED);
         recent.filter_map(|(by, report)| Some((*by, *report.slow.iter().find(|peer| peer.node == node)?))).collect()
     }
 
@@ -160,8 +166,9 @@ impl PeerReports {
     /// recently.
     #[must_use]
     pub fn is_slow(&self, node: NodeId, now: Duration) -> bool {
-        let others = self.0.iter().filter(|(by, report)| **by != node && now < report.at + REMEMBERED).count();
-        self.about(node, now).len() >= REPORTERS_MIN.max(others.div_ceil(REPORTERS_SHARE))
+        let others = || self.reported.iter().filter(|(by, at)| **by != node && now < **at + REMEMBERED).count();
+        let reporters = self.about(node, now).len();
+        reporters >= REPORTERS_MIN && reporters >= others().div_ceil(REPORTERS_SHARE)
     }
 }
 
@@ -238,6 +245,6 @@ mod tests {
         assert!(!reports.is_slow(NodeId(9), START));
         assert!(reports.about(NodeId(9), START + REMEMBERED).is_empty());
         reports.record(NodeId(1), vec![peer(3); 1000], START);
-        assert_eq!(reports.0[&NodeId(1)].slow.len(), SLOW_PEERS_REPORTED_MAX);
+        assert_eq!(reports.reports[&NodeId(1)].slow.len(), SLOW_PEERS_REPORTED_MAX);
     }
 }

@@ -120,6 +120,8 @@ impl NodeParts {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
         text.labelled(COUNTER, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
+        let help = "When the certificate of this node or of its authority expires, in seconds since 1970.";
+        text.gauge("dfs_certificate_expiry_timestamp_seconds", help, self.endpoint.certificate_expires().0 / 1000);
         let connections = Role::ALL.map(|role| (role.word(), self.endpoint.connections(role)));
         text.labelled(GAUGE, "dfs_connections", "Incoming connections by role.", "role", connections);
         let rejections = Rejection::ALL.map(|(rejection, reason)| (reason, self.endpoint.rejected(rejection)));
@@ -196,6 +198,12 @@ async fn cluster(text: &mut MetricsText, namespace: &NamespaceArguments) {
     let missed: Vec<String> = missed.map(|node| NodeName::storage(node.address.node).to_string()).collect();
     let help = "1 for each storage node that is dead, unless it is draining or in maintenance.";
     text.labelled(GAUGE, "dfs_storage_node_dead", help, "node", missed.iter().map(|node| (node.as_str(), 1)));
+    let unreachable = cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
+    text.gauge(
+        "dfs_storage_nodes_unreachable",
+        "Storage nodes that are alive, but that others cannot reach.",
+        unreachable,
+    );
     text.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
     text.gauge("dfs_metadata_nodes_responding", "Metadata nodes that respond.", cluster.metadata_responding);
     text.gauge("dfs_files", "Committed files.", cluster.files);

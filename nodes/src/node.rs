@@ -135,7 +135,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleSettings::Storage { metadata, reserve } => {
             // The chunk store locks the directory itself.
             lock = None;
-            opening.storage(stores.clone(), metadata, reserve).await?
+            opening.storage(stores.clone(), metadata, reserve, settings.may_be_empty).await?
         }
     };
     let parts = Arc::new(NodeParts {
@@ -160,7 +160,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
 async fn is_empty(world: &World, role: Role, disk: Arc<dyn Disk>) -> Result<bool, StartError> {
     let directory = match role {
         Role::Metadata => raft::DIRECTORY,
-        Role::Storage | Role::Client => chunk_store::DIRECTORY,
+        Role::Storage | Role::Client | Role::Admin => chunk_store::DIRECTORY,
     };
     match world.scope.blocking(move || disk.list(directory)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
@@ -212,6 +212,7 @@ impl Opening<'_> {
         stores: Arc<dyn KeyValueStores>,
         seeds: Vec<HostAddress>,
         reserve: Option<ByteCount>,
+        may_replace: bool,
     ) -> Result<RoleParts, StartError> {
         let Opening { world, endpoint, address, node, disk } = self;
         let (scope, entropy) = (&world.scope, world.entropy.clone());
@@ -246,6 +247,7 @@ impl Opening<'_> {
         };
         let heartbeat = HeartbeatArguments {
             handle: HeartbeatHandle::default(),
+            may_replace,
             backups: backups.handle.clone(),
             scrub: ScrubHandle::default(),
             node,

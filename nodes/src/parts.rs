@@ -51,6 +51,7 @@ impl NodeParts {
         let identity = self.endpoint.identity();
         NodeDescription {
             role: identity.role,
+            certificate_expires: self.endpoint.certificate_expires(),
             node: identity.node().unwrap_or_default(),
             build: env!("CARGO_PKG_VERSION").to_owned(),
             ready: match &self.role {

@@ -250,7 +250,7 @@ impl NodeSettings {
                         snapshot_entries: entries.unwrap_or(SNAPSHOT_ENTRIES_DEFAULT),
                     }
                 }
-                Role::Client => return Err(SettingsError::NotANode),
+                Role::Client | Role::Admin => return Err(SettingsError::NotANode),
             },
             node,
             listen: layers.required("listen", Value::parse)?,

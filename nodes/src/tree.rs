@@ -48,8 +48,14 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
     let endpoint = parts.endpoint.clone();
     let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint };
     let repair_arguments = RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone() };
-    let watcher_arguments =
-        WatcherArguments { scope, raft, repair, backups: BackupNodes::default(), freed: FreedSpace::default() };
+    let watcher_arguments = WatcherArguments {
+        scope,
+        handle: namespace.watcher.clone(),
+        raft,
+        repair,
+        backups: BackupNodes::default(),
+        freed: FreedSpace::default(),
+    };
     let namespace = namespace.clone();
     let routes = {
         let (raft, watcher, namespace) = (raft_seat.clone(), watcher_seat.clone(), namespace_seat.clone());

@@ -117,7 +117,7 @@ impl Cluster {
             let name = format!("user-{id}");
             let knows = |member: &&Member| known.is_none_or(|known| known.contains(&member.id().0));
             let seeds = metadata.iter().filter(knows).map(|member| member.settings.listen).collect();
-            User::start(world.add_machine(&name), issue(Role::Client, &name)?, seeds)
+            User::start(world.add_machine(&name), issue(Role::Admin, &name)?, seeds)
         };
         let known = (0..users).map(|_| None).chain(knowing.iter().copied().map(Some));
         let users = known.zip(1..).map(&mut user).collect::<Result<Vec<_>, _>>()?;

@@ -236,3 +236,13 @@ fn status_works_while_nodes_are_down() {
     assert!(status["capacity_bytes"].is_null() && status["available_bytes"].is_null(), "{status}");
     wait_until("every chunk is reported as unavailable", || repair(&cluster)["unavailable_chunks"] == 3);
 }
+
+#[test]
+fn a_storage_node_logs_that_it_has_lost_and_found_the_metadata() {
+    let cluster = Cluster::start(1, 1);
+    let has_logged = |text| cluster.launcher(&["logs", "storage-1"]).stdout.contains(text);
+    cluster.launcher(&["kill", "metadata-1"]).succeeds();
+    wait_until("the node warns", || has_logged("cannot reach the metadata leader"));
+    cluster.launcher(&["restart", "metadata-1"]).succeeds();
+    wait_until("the node reports the end", || has_logged("answers heartbeats again"));
+}

@@ -1,7 +1,7 @@
 //! Tests how clusters are started, configured and stopped.
 
 use crate::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, wait_until};
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Child;
@@ -177,13 +177,17 @@ fn start_duplicate(cluster: &Cluster, data: &Path, more: &[&str]) -> Child {
     command.spawn().expect("the program starts")
 }
 
-/// The first process ends and logs that a newer process has replaced it.
+/// The first process is suspended. When it continues, it ends and logs that a newer process has replaced it.
 #[test]
-fn a_second_process_of_a_node_replaces_the_first() {
+fn a_second_process_of_a_node_replaces_a_silent_one() {
     let cluster = Cluster::start(1, 1);
     cluster.run(&["settings", "set", "heartbeat_interval_ms=200ms", "suspect_after_ms=1s"]).succeeds();
     let data = cluster.scratch();
+    let first = cluster.process("storage-1");
+    kill_process(first, Signal::STOP).unwrap();
     let duplicate = start_duplicate(&cluster, data.path(), &[]);
+    wait_until("the second process has registered", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
+    kill_process(first, Signal::CONT).unwrap();
     wait_until("the first process ends", || {
         let local = cluster.launcher(&["status", "--json"]).succeeds().stdout;
         let local: serde_json::Value = serde_json::from_str(&local).expect("JSON");
@@ -211,6 +215,7 @@ fn a_node_ends_if_an_actor_keeps_failing() {
         .map(|actor| format!("{} {}", actor["name"].as_str().unwrap_or_default(), actor["restarts"]))
         .collect();
     assert!(shown.len() == 2 && names.contains(&"HeartbeatActor 0".to_owned()), "{names:?}");
+    cluster.launcher(&["stop", "storage-1"]).succeeds();
     // This node cannot save the id of its cluster: it first runs without a metadata node, and then the test blocks the
     // name of the file for the id.
     let data = cluster.scratch();

@@ -7,7 +7,10 @@ use crate::repair::health;
 use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{Heartbeat, Register};
-use dfs_core::wire::metadata::{ForwardRequest, ReadBackup, ServeForwarded, StorageLoad, WhoLeads};
+use dfs_core::wire::metadata::{
+    AddMetadataNode, ChangeSettings, ForwardRequest, ReadBackup, RemoveMetadataNode, ServeForwarded, SetNodeMode,
+    StorageLoad, WhoLeads,
+};
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
 use dfs_transport::exchange::CallError;
@@ -50,25 +53,31 @@ fn calls<const SERVICE: usize>() -> [Call; METHODS as usize] {
 #[tokio::test]
 async fn each_role_can_only_send_its_own_requests() {
     let cluster = Cluster::shared();
-    let callers: BTreeMap<Role, TestPeer> = [(Role::Client, "stranger"), (Role::Storage, "2"), (Role::Metadata, "2")]
-        .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
-        .into();
+    let callers: BTreeMap<Role, TestPeer> =
+        [(Role::Client, "stranger"), (Role::Admin, "root"), (Role::Storage, "2"), (Role::Metadata, "2")]
+            .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
+            .into();
     let (metadata, storage) = (destination(&cluster, &cluster.leader()), destination(&cluster, "storage-1"));
     let calls = [calls::<0>(), calls::<1>(), calls::<2>(), calls::<3>(), calls::<4>(), calls::<5>()];
     for (service, calls) in Service::ALL.into_iter().zip(calls) {
         let (serving, other, roles): (_, _, &[Role]) = match service {
-            Service::Namespace => (&metadata, Some(&storage), &[Role::Client, Role::Metadata]),
+            Service::Namespace => (&metadata, Some(&storage), &[Role::Client, Role::Admin, Role::Metadata]),
             Service::Membership => (&metadata, Some(&storage), &[Role::Storage]),
             Service::Raft => (&metadata, Some(&storage), &[Role::Metadata]),
-            Service::Chunks => (&storage, Some(&metadata), &[Role::Client]),
+            Service::Chunks => (&storage, Some(&metadata), &[Role::Client, Role::Admin]),
             Service::Replicas => (&storage, Some(&metadata), &[Role::Storage]),
             Service::Node => (&storage, None, &Role::ALL),
         };
         for (call, method) in calls.iter().zip(1..) {
             let roles: &[Role] = match method {
-                ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client],
+                ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &Role::ALL,
+                ChangeSettings::METHOD | AddMetadataNode::METHOD | RemoveMetadataNode::METHOD | SetNodeMode::METHOD
+                    if service == Service::Namespace =>
+                {
+                    &[Role::Admin, Role::Metadata]
+                }
                 _ => roles,
             };
             for (role, caller) in &callers {
@@ -118,6 +127,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
     let stranger = TestPeer::new(&cluster, Role::Storage, "9");
     let other = TestPeer::new(&cluster, Role::Storage, "2");
     let heartbeat = |incarnation| Heartbeat {
+        unreached: Vec::new(),
         incarnation: Incarnation(incarnation),
         load: StorageLoad::default(),
         reports: Vec::new(),
@@ -141,7 +151,9 @@ async fn a_storage_node_can_only_speak_for_itself() {
     let address: SocketAddr = text(&first[2]).parse().unwrap();
     let store = StoreId(u128::from_str_radix(&text(&first[1]), 16).unwrap());
     let load = StorageLoad::default();
-    let claim = Register { boot: BootId(59), store, cluster: None, address, load };
+    cluster.launcher(&["kill", "storage-2"]).succeeds();
+    wait_until("node 2 is dead", || health(&cluster, 2) == "dead");
+    let claim = Register { may_replace: true, boot: BootId(59), store, cluster: None, address, load };
     let registered = other.call(&metadata, &claim).await.expect("its own registration is accepted");
     assert!(registered.incarnation > Incarnation(1));
     assert_eq!((known("storage-1"), health(&cluster, 1)), (first, "dead".to_owned()));

@@ -1,6 +1,6 @@
 //! Tests the use of certificates and private keys.
 
-use crate::cluster::{Cluster, CommandResult, bytes, executable};
+use crate::cluster::{Cluster, CommandResult, bytes, executable, wait_until};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -99,4 +99,21 @@ fn a_key_that_others_can_read_is_refused() {
     let result = cluster.run(&["list"]);
     assert_ne!(result.code, 0);
     assert!(result.stderr.contains("chmod 600"), "{}", result.stderr);
+}
+
+/// Tests promise A94 (`docs/PROMISES.md`).
+#[test]
+fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
+    let cluster = Cluster::start(1, 1);
+    let renew = |days| {
+        let mut command = executable();
+        command.args(["certs", "renew", "--days", days, "--dir"]).arg(cluster.path().join("certs"));
+        CommandResult::run(command).succeeds();
+    };
+    let warns = || cluster.run(&["status"]).stderr.contains("is valid only until");
+    renew("10");
+    wait_until("status warns", warns);
+    wait_until("the node warns", || cluster.launcher(&["logs", "storage-1"]).stdout.contains("is valid only until"));
+    renew("365");
+    wait_until("status no longer warns", || !warns());
 }

@@ -152,11 +152,24 @@ impl Authority {
             Role::Metadata | Role::Storage => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
-            Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
+            Role::Client | Role::Admin => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    }
+
+    /// Returns true if this authority has signed the certificate, even if it has expired.
+    #[must_use]
+    pub fn has_issued(&self, certificate_pem: &str) -> bool {
+        let (Ok(own), Ok(other)) = (certificate_der(self.certificate_pem()), certificate_der(certificate_pem)) else {
+            return false;
+        };
+        let (Ok((_, own)), Ok((_, other))) = (X509Certificate::from_der(&own), X509Certificate::from_der(&other))
+        else {
+            return false;
+        };
+        other.verify_signature(Some(own.public_key())).is_ok()
     }
 }
 

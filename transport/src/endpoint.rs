@@ -23,6 +23,7 @@ use config::QuicConfigs;
 use counters::RejectionCounters;
 use dfs_core::id::{ClusterIdentity, Incarnation, Role};
 use dfs_core::refusal::Refusal;
+use dfs_core::time::WallTime;
 use parking_lot::Mutex;
 use socket::SplittingSocket;
 use std::fmt;
@@ -185,6 +186,12 @@ impl Endpoint {
     #[must_use]
     pub fn identity(&self) -> &PeerIdentity {
         self.shared.identity.peer()
+    }
+
+    /// Returns when the certificate of this endpoint expires, or that of its authority if this is earlier.
+    #[must_use]
+    pub fn certificate_expires(&self) -> WallTime {
+        self.shared.identity.expires()
     }
 
     /// Sets the cluster that this endpoint belongs to. New connections with peers of other clusters are refused from

@@ -7,6 +7,8 @@
 
 use crate::tls;
 use dfs_core::id::{NodeId, Role};
+use dfs_core::time::WallTime;
+use parking_lot::Mutex;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -55,7 +57,7 @@ pub enum InvalidName {
     #[error("the trust domain is not 16 lower-case hexadecimal digits")]
     Domain,
     /// The role is not `metadata`, `storage` or `client`.
-    #[error("the role is not metadata, storage or client")]
+    #[error("the role is not metadata, storage, client or admin")]
     Role,
     /// The name of a metadata or storage node is not a node id, which is a decimal number.
     #[error("the name of a metadata or storage node must be its id, a decimal number")]
@@ -87,7 +89,7 @@ impl PeerIdentity {
                 // Ids are compared both as text and as numbers, so each id has only one valid spelling.
                 name.parse::<NodeId>().ok().filter(|id| id.to_string() == name).ok_or(InvalidName::Node)?;
             }
-            Role::Client => {
+            Role::Client | Role::Admin => {
                 let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
                 if name.is_empty() || name.len() > CLIENT_NAME_MAX || !name.bytes().all(allowed) {
                     return Err(InvalidName::Client);
@@ -102,7 +104,7 @@ impl PeerIdentity {
     pub fn node(&self) -> Option<NodeId> {
         match self.role {
             Role::Metadata | Role::Storage => self.name.parse().ok(),
-            Role::Client => None,
+            Role::Client | Role::Admin => None,
         }
     }
 
@@ -185,6 +187,9 @@ pub enum IdentityError {
     /// The private key does not belong to the certificate.
     #[error("the private key does not belong to the certificate")]
     KeyMismatch,
+    /// A certificate cannot replace the one that a node uses.
+    #[error("the new certificate has another name or authority, or is not valid now")]
+    NoRenewal,
     /// The certificate has no valid name of the form `dfs://<trust domain>/<role>/<name>`.
     #[error("the certificate has no valid name of the form dfs://<trust domain>/<role>/<name>")]
     Unnamed,
@@ -205,7 +210,9 @@ pub struct Identity(Arc<Inner>);
 struct Inner {
     peer: PeerIdentity,
     roots: Arc<RootCertStore>,
-    certified: Arc<CertifiedKey>,
+    /// The certificate and key that new connections use.
+    certified: Mutex<Arc<CertifiedKey>>,
+    authority_expires: WallTime,
     key: PrivateKeyDer<'static>,
 }
 
@@ -253,7 +260,13 @@ impl Identity {
                 rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch,
                 _ => IdentityError::UnusableKey,
             })?;
-        Ok(Identity(Arc::new(Inner { peer, roots: Arc::new(roots), certified: Arc::new(certified), key })))
+        Ok(Identity(Arc::new(Inner {
+            peer,
+            roots: Arc::new(roots),
+            certified: Mutex::new(Arc::new(certified)),
+            authority_expires: last_expiry(&authorities),
+            key,
+        })))
     }
 
     /// Creates an identity without checking that `authority` issued the certificate.
@@ -264,9 +277,15 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
         let peer = PeerIdentity::of_certificate(&chain[0]).unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities);
+        roots.add_parsable_certificates(authorities.clone());
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider()).unwrap();
-        Identity(Arc::new(Inner { peer, roots: Arc::new(roots), certified: Arc::new(certified), key }))
+        Identity(Arc::new(Inner {
+            peer,
+            roots: Arc::new(roots),
+            certified: Mutex::new(Arc::new(certified)),
+            authority_expires: last_expiry(&authorities),
+            key,
+        }))
     }
 
     /// Returns the role and name in the local certificate.
@@ -275,17 +294,46 @@ impl Identity {
         &self.0.peer
     }
 
+    /// Returns when the certificate expires, or that of the authority if this is earlier.
+    #[must_use]
+    pub fn expires(&self) -> WallTime {
+        last_expiry(&self.certified().cert[..1]).min(self.0.authority_expires)
+    }
+
+    /// Uses the certificate and key of `renewed` for all new connections of a node. Returns false if it is the same certificate.
+    ///
+    /// # Errors
+    /// [`IdentityError::NoRenewal`]. The present certificate stays in use.
+    pub fn renew(&self, renewed: &Identity, now: WallTime) -> Result<bool, IdentityError> {
+        let new = renewed.certified();
+        if new.cert == self.certified().cert {
+            return Ok(false);
+        }
+        if renewed.peer() != self.peer() || !tls::is_trusted(&new.cert, &self.0.roots, now) {
+            return Err(IdentityError::NoRenewal);
+        }
+        *self.0.certified.lock() = new;
+        Ok(true)
+    }
+
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         self.0.roots.clone()
     }
 
     pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
-        self.0.certified.clone()
+        self.0.certified.lock().clone()
     }
 
     pub(crate) fn key_bytes(&self) -> &[u8] {
         self.0.key.secret_der()
     }
+}
+
+/// Returns when the last of these certificates expires.
+fn last_expiry(certificates: &[CertificateDer<'_>]) -> WallTime {
+    let parsed = certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+    let seconds = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).max().unwrap_or(0);
+    WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
 }
 
 impl fmt::Debug for Identity {

@@ -16,5 +16,6 @@ mod hello;
 pub mod identity;
 pub mod leader;
 pub mod peers;
+pub mod share;
 mod tls;
 pub mod world;

@@ -9,14 +9,18 @@
 use crate::identity::Identity;
 use crate::world::production::SystemEntropy;
 use crate::world::{EntropySource, WallClock};
+use dfs_core::time::WallTime;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{
     CryptoProvider, GetRandomFailed, KeyProvider, SecureRandom, WebPkiSupportedAlgorithms, ring, verify_tls13_signature,
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
-use rustls::sign::{SigningKey, SingleCertAndKey};
+use rustls::server::{
+    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, VerifierBuilderError,
+    WebPkiClientVerifier,
+};
+use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use std::fmt;
 use std::sync::Arc;
@@ -106,6 +110,32 @@ impl quinn::TimeSource for TlsClock {
     }
 }
 
+/// Returns true if peers with these authorities accept the certificate chain of a node at the time `now`.
+pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], roots: &RootCertStore, now: WallTime) -> bool {
+    let Some((own, intermediates)) = chain.split_first() else { return false };
+    let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
+    let algorithms = provider().signature_verification_algorithms.all;
+    ParsedCertificate::try_from(own)
+        .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, algorithms))
+        .is_ok()
+}
+
+impl ResolvesServerCert for Identity {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.certified())
+    }
+}
+
+impl ResolvesClientCert for Identity {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.certified())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
 /// Returns the TLS configuration for incoming connections. The peer must send a certificate.
 pub(crate) fn server_config(
     identity: &Identity,
@@ -113,7 +143,7 @@ pub(crate) fn server_config(
 ) -> Result<ServerConfig, VerifierBuilderError> {
     let provider = Arc::new(provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(identity.roots(), provider.clone()).build()?;
-    let resolver = Arc::new(SingleCertAndKey::from(identity.certified()));
+    let resolver = Arc::new(identity.clone());
     let mut config = ServerConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has suites for TLS 1.3")
@@ -129,7 +159,7 @@ pub(crate) fn server_config(
 pub(crate) fn client_config(identity: &Identity, clock: &Arc<dyn WallClock>) -> ClientConfig {
     let provider = Arc::new(provider());
     let verifier = ChainVerifier { roots: identity.roots(), algorithms: provider.signature_verification_algorithms };
-    let resolver = Arc::new(SingleCertAndKey::from(identity.certified()));
+    let resolver = Arc::new(identity.clone());
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has suites for TLS 1.3")

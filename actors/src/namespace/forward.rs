@@ -31,7 +31,8 @@ impl NamespaceArguments {
             return Err(Refusal::NotLeader { leader });
         };
         let to = Destination { address, role: Role::Metadata, node: Some(node) };
-        let forwarded = ServeForwarded { client: inbound.peer.name.clone(), request };
+        let forwarded =
+            ServeForwarded { client: inbound.peer.name.clone(), is_admin: inbound.peer.role == Role::Admin, request };
         let silence = Duration::from_millis(METADATA_ATTEMPT_MS);
         // The Raft protocol uses the other connection, so clients cannot delay it.
         let class = ConnectionClass::Bulk;

@@ -51,6 +51,7 @@ impl NamespaceArguments {
             load: status.load,
             slow_for: status.slow_for,
             slow: status.slow,
+            unreachable: status.unreachable.clone(),
         };
         Ok(nodes.into_iter().zip(status).map(describe).collect())
     }
@@ -158,9 +159,13 @@ fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Ve
         silent_ms: status.silent.map(whole_milliseconds),
         refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
         slow: status.slow,
+        unreachable: status.unreachable.clone(),
     };
     let is_well = |node: &UnhealthyNode| {
-        (node.health, node.mode) == (Health::Alive, NodeMode::Active) && !node.refuses_chunks && !node.slow
+        (node.health, node.mode) == (Health::Alive, NodeMode::Active)
+            && !node.refuses_chunks
+            && !node.slow
+            && node.unreachable.is_none()
     };
     let mut troubled: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_well(node)).collect();
     let rank = |node: &UnhealthyNode| match node.health {

@@ -14,7 +14,7 @@ use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FreedBlobs, Heartbeat, HeartbeatReply, LateReport,
     Order, OrderTask, Receipt, Register, Registered, Report,
 };
-use dfs_core::wire::metadata::NodeMode;
+use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
 use tokio::time::Instant;
@@ -86,14 +86,39 @@ impl WatcherArguments {
             .map(|known| known.incarnation);
         let incarnation = match known {
             Some(incarnation) => incarnation,
-            None => self.raft.write(RegisterNode { node, boot, store, address }).await?,
+            None => {
+                self.check_takeover(node, &request, inbound.deadline).await?;
+                self.raft.write(RegisterNode { node, boot, store, address }).await?
+            }
         };
         tracing::info!(%node, %incarnation, %store, %address, "a storage node has registered");
-        let received = ReceivedHeartbeat { node, incarnation, load, leaving: false, slow: Vec::new() };
+        let received =
+            ReceivedHeartbeat { node, incarnation, load, leaving: false, slow: Vec::new(), unreached: Vec::new() };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         let secret = self.raft.read_local(|view| meta::token_secret(view)).await?.ok_or(Refusal::Unavailable)?;
         let (members, key) = (self.raft.leadership().members, secret.key(node, store));
         Ok(Registered { cluster, incarnation, members, settings, key })
+    }
+
+    /// Checks that a process with another data directory or address may take the number of a storage node. It may be a clone of
+    /// the node's machine, or have a wrong disk.
+    async fn check_takeover(&self, node: NodeId, request: &Register, deadline: Instant) -> Result<(), Refusal> {
+        let nodes = self.raft.storage_nodes();
+        let known = nodes.get(node).filter(|known| known.mode != NodeMode::Removed);
+        let Some(known) = known.filter(|known| (known.store, known.address) != (request.store, request.address)) else {
+            return Ok(());
+        };
+        let status = self.handle.status(vec![node], deadline).await?.pop().unwrap_or_default();
+        match status.health {
+            Health::Unknown => Err(Refusal::Unavailable),
+            Health::Alive => {
+                let (first, second) = (known.address, request.address);
+                tracing::warn!(%node, %first, %second, "a second process wants the number of a live storage node");
+                Err(Refusal::NodeInUse { address: first, silent: status.silent.unwrap_or_default() })
+            }
+            _ if known.store != request.store && !request.may_replace => Err(Refusal::OtherStore),
+            Health::Suspect | Health::Dead => Ok(()),
+        }
     }
 
     async fn heartbeat(
@@ -118,10 +143,11 @@ impl WatcherArguments {
             Some(registered) if registered.incarnation == heartbeat.incarnation => {}
             _ => return Err(Refusal::Unavailable),
         }
-        let Heartbeat { incarnation, load, reports, leaving, slow, deleted_before, is_deleting, backup } = heartbeat;
+        let Heartbeat { incarnation, load, reports, leaving, slow, unreached, deleted_before, is_deleting, backup } =
+            heartbeat;
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
         let keeps_backups = self.backups.choose(node, stays && !load.refuses_chunks);
-        let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow };
+        let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         self.freed.record_space(node, &load);
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
@@ -135,7 +161,9 @@ impl WatcherArguments {
         let settings = state.settings.ok_or(Refusal::Unavailable)?;
         let (cluster_time, members) = (state.cluster_time, state.members);
         let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings));
-        Ok(HeartbeatReply { cluster_time, members, reports_taken, orders, freed, backup_age_max_ms, settings })
+        let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
+        let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
+        Ok(HeartbeatReply { cluster_time, probed, members, reports_taken, orders, freed, backup_age_max_ms, settings })
     }
 
     /// Adds the tokens with which the storage nodes that receive copies accept them from `source`.

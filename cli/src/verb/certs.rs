@@ -53,7 +53,7 @@ enum CertsVerb {
     #[command(after_help = "Examples:\n  dfs-cli certs issue --role storage --name 4\n  \
                                         dfs-cli certs issue --role client --name alice --days 30")]
     Issue {
-        /// Role of the certificate's owner: metadata, storage or client
+        /// Role of the certificate's owner: metadata, storage, client or admin
         #[arg(long)]
         role: Role,
         /// Number of the node, or name of the client
@@ -63,6 +63,18 @@ enum CertsVerb {
         #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         /// Directory that contains the certificate authority; the new certificate is written there
+        #[arg(long, value_name = "DIR", default_value = "certs")]
+        dir: PathBuf,
+    },
+    /// Replace all certificates and keys in a directory by new ones, except those of the authority
+    #[command(
+        after_help = "Example:\n  dfs-cli certs renew --dir certs\n\nCopy each .pem and .key that is still needed to its machine. Running nodes use them within ten seconds."
+    )]
+    Renew {
+        /// Number of days for which the certificates are valid
+        #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        days: u32,
+        /// Directory with the authority and the certificates
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
     },
@@ -93,6 +105,10 @@ impl CertsArgs {
             CertsVerb::Issue { role, name, days, dir } => {
                 let files = CertificateDirectory::new(&dir).issue(&world, role, &name, days)?;
                 print(created(&files.certificate) + &created(&files.key))
+            }
+            CertsVerb::Renew { days, dir } => {
+                let paths = CertificateDirectory::new(&dir).renew(&world, days)?;
+                print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>())
             }
             CertsVerb::Show { file } => show(&file, world.wall_clock.now()),
         })

@@ -138,7 +138,13 @@ fn role(node: &MetadataNodeInfo) -> &'static str {
 
 fn state(node: &StorageNodeInfo) -> String {
     let read_only = if node.load.is_some_and(|load| load.refuses_chunks) { ", read-only" } else { "" };
-    let slow = if node.slow { ", slow" } else { "" };
+    let slow = if node.unreachable.is_some() {
+        ", unreachable"
+    } else if node.slow {
+        ", slow"
+    } else {
+        ""
+    };
     let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
     format!("{}{mode}{read_only}{slow}", node.health)
 }
@@ -179,6 +185,7 @@ pub mod tests {
             load: None,
             slow_for: Vec::new(),
             slow: false,
+            unreachable: None,
         }
     }
 

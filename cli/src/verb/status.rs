@@ -1,20 +1,23 @@
 //! `status`: shows the state of the cluster on one screen.
 
+use crate::certificate::expiry_warning;
 use crate::connect::ClusterArgs;
 use crate::failure::Failure;
 use crate::leaderless::{self, Leaderless};
 use crate::moment::{span, span_ms};
 use crate::node_report::{self, NodeReport};
-use crate::output::show;
+use crate::output::{note, show};
 use crate::runtime::run_with_client;
 use crate::table::{count, labelled};
 use clap::Args;
-use dfs_core::id::NodeName;
+use dfs_client::Client;
+use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::RepairSummary;
 use dfs_core::settings::SettingKey;
-use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::time::{ClusterTime, WallTime, whole_milliseconds};
 use dfs_core::unit::{ByteCount, Milliseconds};
 use dfs_core::wire::metadata::{ClusterSummary, Health, MetadataNodeInfo, NodeMode, UnhealthyNode};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -42,7 +45,7 @@ impl StatusArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.looking_client(world),
-            async |_, client| {
+            async |world, client| {
                 if self.actors {
                     return match client.nodes().await {
                         Ok(nodes) => self.show_actors(&node_report::fetch_all(client, &nodes).await),
@@ -53,6 +56,7 @@ impl StatusArgs {
                 }
                 match client.status().await {
                     Ok(summary) => {
+                        warn_of_expiry(client, world.wall_clock.now()).await;
                         let listen_ms = client.settings().await?.dead_after_ms;
                         show(self.json, || json(&summary), || screen(&summary, listen_ms))
                     }
@@ -68,6 +72,22 @@ impl StatusArgs {
     fn show_actors(&self, nodes: &[NodeReport]) -> Result<(), Failure> {
         let json = || json!({ "nodes": nodes.iter().map(node_report::json).collect::<Vec<_>>() });
         show(self.json, json, || node_report::actors_table(nodes))
+    }
+}
+
+/// Warns about the certificate of a node that expires first, if that is soon. Nodes that do not respond are left out.
+async fn warn_of_expiry(client: &Client, now: WallTime) {
+    let Ok(nodes) = client.nodes().await else { return };
+    let describe = async |node: &MetadataNodeInfo| {
+        let description = client.describe_node(node.address.address, Role::Metadata).await.ok()?;
+        Some((description.certificate_expires, NodeName::metadata(node.address.node)))
+    };
+    let metadata = join_all(nodes.metadata.iter().filter(|node| node.responds()).map(describe)).await;
+    let storage =
+        nodes.storage.iter().map(|node| Some((node.load?.certificate_expires?, NodeName::storage(node.address.node))));
+    let first = storage.chain(metadata).flatten().min();
+    if let Some(warning) = first.and_then(|(expires, node)| expiry_warning(&node, expires, now)) {
+        note(format_args!("warning: {warning}"));
     }
 }
 
@@ -178,7 +198,14 @@ fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     if node.refuses_chunks {
         text += "; read-only because its disk is full or failed";
     }
-    if node.slow {
+    if let Some(unreachable) = &node.unreachable {
+        let by: Vec<String> = unreachable.by.iter().map(|by| NodeName::storage(*by).to_string()).collect();
+        text += &format!(
+            "; unreachable from {} for {}: check its network and firewall",
+            by.join(", "),
+            span(unreachable.time)
+        );
+    } else if node.slow {
         text += "; slow, so it gets less work";
     }
     text
@@ -235,6 +262,7 @@ fn json(summary: &ClusterSummary) -> Value {
             "mode": node.mode.to_string(),
             "read_only": node.refuses_chunks,
             "slow": node.slow,
+            "unreachable": node.unreachable.is_some(),
         })
     };
     let metadata_names = |is_listed: fn(&&MetadataNodeInfo) -> bool| -> Vec<String> {
@@ -328,6 +356,7 @@ mod tests {
             cause: HealthCause::Silence { silent_ms: 30_100 },
         };
         let dead = UnhealthyNode {
+            unreachable: None,
             mode: NodeMode::Active,
             address: at(2, 7102),
             health: Health::Dead,
@@ -337,6 +366,7 @@ mod tests {
             slow: false,
         };
         let full = UnhealthyNode {
+            unreachable: None,
             mode: NodeMode::Active,
             address: at(4, 7104),
             health: Health::Alive,

@@ -312,7 +312,7 @@ fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
         are_all_unfit &= !is_fit;
         if is_fit && has_room(busy.takes, busy.taken_bytes, chunk.length) {
             let writes = facts.writes.saturating_add(u32::try_from(busy.takes).unwrap_or(u32::MAX));
-            free.push(PlacementCandidate { node, available_bytes, writes, fresh: true, slow: false });
+            free.push(PlacementCandidate { node, available_bytes, writes, fresh: facts.is_reachable, slow: false });
         }
     }
     if are_all_unfit {

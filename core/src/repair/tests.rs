@@ -21,6 +21,7 @@ fn alive() -> NodeFacts {
         generation: 0,
         drops: 0,
         mode: Default::default(),
+        is_reachable: true,
         health: Health::Alive,
         available_bytes: 1 << 40,
         writes: 0,

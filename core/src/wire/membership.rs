@@ -21,6 +21,8 @@ pub struct Register {
     pub boot: BootId,
     /// The id of the node's data directory.
     pub store: StoreId,
+    /// True if the operator allows this data directory to replace another one of the node.
+    pub may_replace: bool,
     /// The cluster that the data directory belongs to; absent if the directory is new.
     pub cluster: Option<ClusterIdentity>,
     /// The address at which others reach the node.
@@ -58,6 +60,8 @@ pub struct Heartbeat {
     pub leaving: bool,
     /// The storage nodes that are slow according to the measurements of this node.
     pub slow: Vec<SlowPeer>,
+    /// Those of [`HeartbeatReply::probed`] that this node cannot reach.
+    pub unreached: Vec<NodeId>,
     /// The node has deleted all blobs before this number in the metadata's list of freed content.
     pub deleted_before: u64,
     /// True while the node deletes the blobs that it has received last. It needs no others now.
@@ -122,6 +126,8 @@ pub struct HeartbeatReply {
     pub reports_taken: u32,
     /// New work for the storage node.
     pub orders: Vec<Order>,
+    /// The storage nodes that this node should try to reach.
+    pub probed: Vec<NodeAddress>,
     /// Blobs to delete, with all their chunks.
     pub freed: FreedBlobs,
     /// The storage node should keep backups of the metadata that are at most this old, in milliseconds; absent if it should

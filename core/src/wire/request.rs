@@ -2,7 +2,7 @@
 //!
 //! A row has the number of the request within its service, the name of the request in logs and metrics, its type, the
 //! type of its reply, and the roles that can send the request. Numbers are part of the wire format and are never
-//! reused.
+//! reused. An `Admin` can also send what a `Client` can.
 //!
 //! The requests of the Raft protocol are declared next to the Raft engine, which owns their types. They use the same
 //! macro.
@@ -33,15 +33,15 @@ crate::requests! {
         10 cluster_status  ClusterStatus  => ClusterSummary    [Client, Metadata];
         11 move_name       MoveName       => MovedName         [Client, Metadata];
         12 show_settings   ShowSettings   => ClusterSettings   [Client, Metadata];
-        13 change_settings ChangeSettings => ClusterSettings   [Client, Metadata];
+        13 change_settings ChangeSettings => ClusterSettings   [Admin, Metadata];
         14 resume_upload   ResumeUpload   => FoundUpload       [Client, Metadata];
         15 locate_upload   LocateUpload   => UploadPage        [Client, Metadata];
         16 list_level      ListLevel      => EntryPage         [Client, Metadata];
         17 list_uploads    ListUploads    => UploadList        [Client, Metadata];
         18 node_history    NodeHistory    => NodeHealthHistory [Client, Metadata];
         19 show_time       ShowTime       => ClusterTime       [Client, Metadata];
-        20 add_node        AddMetadataNode    => ()            [Client, Metadata];
-        21 remove_node     RemoveMetadataNode => ()            [Client, Metadata];
+        20 add_node        AddMetadataNode    => ()            [Admin, Metadata];
+        21 remove_node     RemoveMetadataNode => ()            [Admin, Metadata];
         22 forward_request ForwardRequest => ()                [Client];
         23 serve_forwarded ServeForwarded => ()                [Metadata];
         24 read_backup     ReadBackup     => BackupPage        [Client, Metadata, Storage];
@@ -53,7 +53,7 @@ crate::requests! {
         30 delete_files    DeleteFiles     => Vec<FileId>      [Client, Metadata];
         31 prepare_file    PrepareFile     => PreparedFile     [Client, Metadata];
         32 store_file      StoreFile       => FileInfo         [Client, Metadata];
-        33 set_node_mode   SetNodeMode     => ()               [Client, Metadata];
+        33 set_node_mode   SetNodeMode     => ()               [Admin, Metadata];
         34 count_copies    CountCopies     => CountedCopies    [Client, Metadata];
         35 open_file       OpenFile        => OpenedFile       [Client, Metadata];
     }
@@ -132,7 +132,8 @@ impl RequestTable {
     #[must_use]
     pub fn permits(&self, role: Role, method: u8) -> bool {
         let is_known = self.rows.iter().any(|row| row.method == method);
-        self.rows.iter().any(|row| (row.method == method || !is_known) && row.roles.contains(&role))
+        let fits = |listed: &Role| *listed == role || (*listed, role) == (Role::Client, Role::Admin);
+        self.rows.iter().any(|row| (row.method == method || !is_known) && row.roles.iter().any(fits))
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dfs_actors::engine::disk::Disk;
 use dfs_actors::engine::key_value::fjall::FjallStores;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobId, ChunkIndex, GroupIndex, Incarnation, Role, UploadNonce};
+use dfs_core::id::{BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, Role, UploadNonce};
 use dfs_core::limit::STORE_READS_PER_CLIENT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -16,6 +16,7 @@ use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
     ChunkWritten, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
 };
+use dfs_core::wire::membership::Register;
 use dfs_core::wire::metadata::{
     ChunkReport, CommitFile, CreateFile, FileInfo, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage, Replace,
     WhoLeads,
@@ -132,7 +133,7 @@ impl TestCluster {
     }
 
     fn client(&self) -> TestClient {
-        let identity = self.identity(Role::Client, "tester");
+        let identity = self.identity(Role::Admin, "tester");
         let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
         let endpoint = Endpoint::bind(&self.world, identity, settings).unwrap();
         TestClient { peers: endpoint.peers(), metadata: self.metadata }
@@ -268,8 +269,9 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
     metadata.stop().await;
 }
 
+/// Tests promise A93 (`docs/PROMISES.md`).
 #[tokio::test]
-async fn a_process_that_another_has_replaced_ends() {
+async fn a_clone_of_a_storage_node_is_refused() {
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
     let first = cluster.storage_node(1).await;
@@ -277,14 +279,43 @@ async fn a_process_that_another_has_replaced_ends() {
     client.wait_for_storage(1).await;
     let role = RoleSettings::Storage { metadata: vec![cluster.metadata.into()], reserve: Some(Default::default()) };
     let settings = cluster.settings(role, 1);
-    let second = cluster.start(NodeSettings { data: cluster.directory.path().join("another"), ..settings }).await;
+    let clone = NodeSettings { data: cluster.directory.path().join("another"), ..settings };
+    let refusal = async |cluster: &mut TestCluster, may_be_empty| {
+        let node = cluster.start(NodeSettings { may_be_empty, ..clone.clone() }).await;
+        let why = tokio::time::timeout(3 * PATIENCE, node.ended()).await.expect("it ends").to_string();
+        node.stop().await;
+        why
+    };
+    let why = refusal(&mut cluster, true).await;
+    assert!(why.contains("has the same node number"), "{why}");
+    first.stop().await;
+    let why = refusal(&mut cluster, false).await;
+    assert!(why.contains("--join"), "{why}");
+    let page = client.call(&ListNodes { after: None }).await.unwrap();
+    assert_eq!(page.storage[0].incarnation, Incarnation(1));
+    metadata.stop().await;
+}
+
+#[tokio::test]
+async fn a_process_that_another_has_replaced_ends() {
+    let mut cluster = TestCluster::new();
+    let metadata = cluster.metadata_node().await;
+    let first = cluster.storage_node(1).await;
+    let client = cluster.client();
+    client.wait_for_storage(1).await;
+    let known = client.call(&ListNodes { after: None }).await.unwrap().storage.remove(0);
+    let second =
+        Endpoint::bind(&cluster.world, cluster.identity(Role::Storage, "1"), EndpointSettings::default()).unwrap();
+    let to = Destination { address: cluster.metadata, role: Role::Metadata, node: None };
+    let (store, address) = (known.store, known.address.address);
+    let register =
+        Register { boot: BootId(1), store, may_replace: false, cluster: None, address, load: Default::default() };
+    second.peers().call(&to, ConnectionClass::Control, &register, deadline()).await.unwrap();
     let why = tokio::time::timeout(PATIENCE, first.ended()).await.expect("it ends").to_string();
     assert!(why.contains("refuses this node"), "{why}");
     let page = client.call(&ListNodes { after: None }).await.unwrap();
-    assert_eq!(page.storage[0].incarnation, Incarnation(2), "the second process does not register again");
-    client.wait_for_storage(1).await;
+    assert_eq!(page.storage[0].incarnation, Incarnation(2), "the first process does not register again");
     first.stop().await;
-    second.stop().await;
     metadata.stop().await;
 }
 

@@ -133,7 +133,7 @@ fn values_outside_their_bounds_are_refused() {
         ("metadata", "metadata-1.example.com"),
         ("cache_bytes", "1023KiB"),
         ("max_udp_payload_bytes", "1199"),
-        ("max_udp_payload_bytes", "6551"),
+        ("max_udp_payload_bytes", "65001"),
         ("max_udp_payload_bytes", "70000"),
         ("log_level", "loud"),
         ("log_level", "info,=debug"),

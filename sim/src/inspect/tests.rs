@@ -271,7 +271,11 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     invariants.check(&nodes(&cluster), InspectionDepth::Everything, truth, &tally).unwrap();
     let counts = tally.counts().invariants;
     let vacuous: Vec<_> = Invariants::list().into_iter().filter(|(name, _)| counts.get(name) == Some(&0)).collect();
-    assert_eq!(vacuous.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["bounded-queues"], "{counts:?}");
+    assert_eq!(
+        vacuous.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
+        ["quarantined-chunks-are-kept", "bounded-queues"],
+        "{counts:?}"
+    );
 
     // An emptied disk is a violation unless the simulator emptied it.
     let mut emptied = nodes(&cluster);

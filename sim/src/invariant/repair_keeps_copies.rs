@@ -9,7 +9,7 @@
 
 use super::{Evidence, Invariant};
 use dfs_actors::engine::chunk_store::inspect::RecordKey;
-use dfs_core::id::NodeId;
+use dfs_core::id::{NodeId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of copies that each chunk should have in simulated clusters.
@@ -19,8 +19,8 @@ const REPLICATION: usize = 3;
 pub(super) struct RepairKeepsCopies {
     /// The nodes that had a copy of each chunk at the last check.
     holders: BTreeMap<RecordKey, BTreeSet<NodeId>>,
-    /// The generation of the store of each node at the last check.
-    stores: BTreeMap<NodeId, u32>,
+    /// The store and its generation for each node at the last check.
+    stores: BTreeMap<NodeId, (StoreId, u32)>,
 }
 
 impl Invariant for RepairKeepsCopies {
@@ -30,8 +30,8 @@ impl Invariant for RepairKeepsCopies {
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
-        let stores: BTreeMap<NodeId, u32> =
-            state.tables.nodes.values().map(|node| (node.node, node.generation)).collect();
+        let stores: BTreeMap<NodeId, (StoreId, u32)> =
+            state.tables.nodes.values().map(|node| (node.node, (node.store, node.generation))).collect();
         let mut holders = BTreeMap::new();
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };

@@ -1,9 +1,9 @@
 //! Stories about storage nodes that an operator drains, removes, or takes away for maintenance.
 
 use super::space::{SOON, minutes};
-use super::{Stage, Story, kib, story};
-use crate::fault::FaultKind::{Crash, EmptyDisk, PowerCut};
-use crate::stage::Nodes::{Holder, Leader};
+use super::{Stage, Story, kib, seconds, story};
+use crate::fault::FaultKind::{Crash, CutOff, EmptyDisk, PowerCut};
+use crate::stage::Nodes::{Holder, Leader, Storage};
 use dfs_core::wire::metadata::Health;
 use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
 
@@ -21,6 +21,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Maintenance does not delay the repair of chunks that have lost their majority (90)."),
         story("drain-and-maintenance", 3, 5, drain_and_maintenance)
             .shows("A drain does not end while a chunk of the node lacks a copy elsewhere (88)."),
+        story("unreachable", 3, 4, unreachable)
+            .shows("A storage node that others cannot reach is reported, and chosen last (92)."),
     ]
 }
 
@@ -109,5 +111,18 @@ async fn drain_and_maintenance(stage: &Stage<'_>) {
     stage.within(minutes(4)).until_drained(node).await;
     stage.inject(PowerCut, node).await;
     stage.expect_health(node, Health::Suspect).await;
-    stage.within(super::seconds(1)).expect_at_risk(&[]).await;
+    stage.within(seconds(1)).expect_at_risk(&[]).await;
+}
+
+async fn unreachable(stage: &Stage<'_>) {
+    stage.inject(CutOff, Storage(2)).await;
+    stage.expect_status("only this node is unreachable", |status| {
+        matches!(&status.storage_troubled[..], [node] if node.address.node.0 == 2 && node.unreachable.is_some())
+    }).await;
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        stage.upload(name, 100).await;
+        stage.within(seconds(5)).expect_copies(name, 3).await;
+    }
+    stage.recover(Storage(2)).await;
+    stage.expect_status("all nodes are well", |status| status.storage_troubled.is_empty()).await;
 }

@@ -13,12 +13,14 @@ use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
 use crate::identity::PeerIdentity;
 use crate::peers::{UnreachableReason, identify, receive_hello};
-use dfs_core::id::Role;
+use crate::share::ClientShares;
 use dfs_core::limit::{HELLO_MS, MESSAGE_BYTES_MAX};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
+use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError, Incoming};
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -36,6 +38,10 @@ struct ServerLimits {
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
     clients: Arc<Semaphore>,
+    /// One client can have three quarters of `clients`.
+    client_shares: ClientShares,
+    /// The address from which each node has connected last. The last quarter of `handshakes` is kept for these addresses.
+    nodes: Mutex<BTreeMap<PeerIdentity, IpAddr>>,
     request_bytes: Arc<Semaphore>,
 }
 
@@ -57,12 +63,21 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         handshakes: semaphore(settings.handshakes_max),
         connections: semaphore(settings.connections_max),
         clients: semaphore(settings.client_connections_max),
+        client_shares: ClientShares::new(settings.client_connections_max - settings.client_connections_max / 4),
+        nodes: Mutex::default(),
         request_bytes: semaphore(settings.request_bytes_max),
     });
     while let Some(incoming) = shared.quinn.accept().await {
-        let handshake = limits.handshakes.clone().try_acquire_owned();
+        let (free, quarter) = (limits.handshakes.available_permits(), settings.handshakes_max / 4);
+        if free + quarter <= settings.handshakes_max && !incoming.remote_address_validated() {
+            // The peer has to show first that it receives packets (RFC 9000, section 8.1.2). This needs no memory here.
+            let _ = incoming.retry();
+            continue;
+        }
+        let is_welcome = free > quarter || limits.nodes.lock().values().any(|ip| *ip == incoming.remote_address().ip());
+        let handshake = limits.handshakes.clone().try_acquire_owned().ok().filter(|_| is_welcome);
         let connection = limits.connections.clone().try_acquire_owned();
-        let (Ok(handshake), Ok(connection)) = (handshake, connection) else {
+        let (Some(handshake), Ok(connection)) = (handshake, connection) else {
             shared.rejections.add(Rejection::Connection);
             tracing::debug!(peer = %incoming.remote_address(), "refused a connection: too many connections");
             incoming.refuse();
@@ -102,12 +117,16 @@ async fn serve_connection(
             return reason.close(&connection);
         }
     };
-    let client = (peer.role == Role::Client).then(|| limits.clients.clone().try_acquire_owned()).transpose();
-    let Ok(_client) = client else {
+    let client = peer.role.is_client().then(|| limits.clients.clone().try_acquire_owned()).transpose();
+    let share = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
+    let (Ok(_client), Ok(_share)) = (client, share) else {
         shared.rejections.add(Rejection::Connection);
         return UnreachableReason::Hello(Refusal::Overloaded).close(&connection);
     };
     drop(handshake);
+    if !peer.role.is_client() {
+        limits.nodes.lock().insert(peer.clone(), address.ip());
+    }
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();

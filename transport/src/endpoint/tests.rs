@@ -257,3 +257,71 @@ async fn impossible_settings_are_refused() {
     let listen = taken.local_address().unwrap();
     assert!(bind(EndpointSettings { listen, ..loopback() }).starts_with(&format!("cannot listen on {listen}: ")));
 }
+
+#[tokio::test]
+async fn one_client_cannot_take_all_connections() {
+    let fixture = Fixture::new();
+    let settings = EndpointSettings { client_connections_max: 4, ..loopback() };
+    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    serve(&fixture.world, &server, echo);
+    let clients = ["alice", "alice", "alice", "alice", "bob"].map(|name| fixture.endpoint(Role::Client, name));
+    let mut served = Vec::new();
+    for client in &clients {
+        served.push(
+            client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await.is_ok(),
+        );
+    }
+    assert_eq!(served, [true, true, true, false, true]);
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an attacker's socket")]
+async fn handshakes_that_never_continue_do_not_lock_out_clients() {
+    let fixture = Fixture::new();
+    let settings = EndpointSettings { handshakes_max: 8, ..loopback() };
+    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    serve(&fixture.world, &server, echo);
+    let to = storage(1, &server);
+    let call = async |to| {
+        let client = fixture.endpoint(Role::Client, "alice");
+        client.peers().call(&to, ConnectionClass::Control, &Echo(vec![]), within(5)).await
+    };
+    let mut packet = [0; 2000];
+    for _ in 0..16 {
+        // Passes on the first packet of a handshake, and waits until the server has responded.
+        let relay = tokio::net::UdpSocket::bind(loopback().listen).await.unwrap();
+        let length = tokio::select! {
+            received = relay.recv(&mut packet) => received.unwrap(),
+            outcome = call(crate::fixture::storage_at(1, relay.local_addr().unwrap())) => panic!("{outcome:?}"),
+        };
+        relay.send_to(&packet[..length], to.address).await.unwrap();
+        while relay.recv_from(&mut packet).await.unwrap().1 != to.address {}
+    }
+    call(to).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_renewed_certificate_is_used_without_a_restart() {
+    let fixture = Fixture::new();
+    let now = fixture.world.wall_clock.now();
+    let issued = |years: i64| {
+        fixture.identity_at(
+            Role::Storage,
+            "1",
+            dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000)),
+        )
+    };
+    let identity = issued(-1);
+    let server = Endpoint::bind(&fixture.world, identity.clone(), loopback()).unwrap();
+    serve(&fixture.world, &server, echo);
+    let call = async || {
+        let client = fixture.endpoint(Role::Client, "alice");
+        client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await
+    };
+    for wrong in [issued(-2), issued(1), fixture.identity(Role::Storage, "2")] {
+        identity.renew(&wrong, now).unwrap_err();
+    }
+    call().await.unwrap_err();
+    assert!(identity.renew(&issued(0), now).unwrap());
+    call().await.unwrap();
+}

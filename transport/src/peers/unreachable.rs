@@ -50,7 +50,7 @@ pub struct PeerKind {
 impl fmt::Display for PeerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.role, self.node) {
-            (Role::Client, _) => f.write_str("a client"),
+            (Role::Client | Role::Admin, _) => f.write_str("a client"),
             (role, Some(node)) => write!(f, "{role} node {node}"),
             (role, None) => write!(f, "a {role} node"),
         }

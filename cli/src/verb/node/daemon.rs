@@ -1,10 +1,12 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
+use crate::certificate::{expiry_warning, refuse_exposed_key};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::logging::Repeats;
 use crate::runtime::block_on;
+use dfs_client::{Identity, World};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -15,6 +17,9 @@ use tokio::time::{sleep, timeout};
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
+
+/// How often a node reads its certificate again.
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {
@@ -39,6 +44,8 @@ pub fn run(settings: NodeSettings, initialisation: Option<Initialisation>, repea
         let environment = Environment::production(&settings).map_err(unusable)?;
         let scope = environment.world.scope.clone();
         let _reporting = scope.spawn(repeats.report()).owned();
+        let renewing = follow_certificate(environment.world.clone(), environment.identity.clone(), settings.clone());
+        let _renewing = scope.spawn(renewing).owned();
         let node = scope.enter(dfs_nodes::start(settings, environment)).await;
         let node = node.map_err(|error| match error {
             StartError::Empty => Failure::new(Exit::LocalFile, error).hint(
@@ -100,4 +107,29 @@ pub fn unusable(error: EnvironmentError) -> Failure {
         EnvironmentError::Metrics { .. } => Exit::Failure,
     };
     Failure::new(exit, error)
+}
+
+/// Uses a renewed certificate as soon as its files are complete, and warns while the present one expires soon.
+async fn follow_certificate(world: World, identity: Identity, settings: NodeSettings) {
+    loop {
+        if let Some(warning) = expiry_warning(&settings.name(), identity.expires(), world.wall_clock.now()) {
+            tracing::warn!("{warning}");
+        }
+        sleep(CERTIFICATE_INTERVAL).await;
+        let NodeSettings { ca, certificate, key, .. } = settings.clone();
+        let (identity, now) = (identity.clone(), world.wall_clock.now());
+        let load = move || {
+            refuse_exposed_key(&key).map_err(|failure| failure.message)?;
+            Identity::load(&ca, &certificate, &key)
+                .and_then(|renewed| identity.renew(&renewed, now))
+                .map_err(|error| error.to_string())
+        };
+        match world.scope.blocking(load).await {
+            Ok(Ok(true)) => {
+                tracing::info!("using the renewed certificate")
+            }
+            Ok(Err(reason)) => tracing::warn!("keeping the present certificate: {reason}"),
+            _ => {}
+        }
+    }
 }

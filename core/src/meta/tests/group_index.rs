@@ -137,6 +137,7 @@ fn known_nodes(machine: &Machine, dead: &[u64]) -> KnownNodes {
     let facts = |node: NodeRecord| {
         let facts = NodeFacts {
             mode: Default::default(),
+            is_reachable: true,
             address: node.address,
             incarnation: node.incarnation,
             generation: node.generation,

@@ -56,7 +56,7 @@ fn chunks_of_another_history_are_kept() {
     let lost = lost.upload("lost", 1).file;
     super::recovery::recover(&mut machine, 1_800_000_000);
     let new = machine.upload("new", 1).file;
-    assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "+?+-");
+    assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "??+-");
     let other = BlobId { file: new, random: RANDOM - 1 };
     let record = InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
     assert_eq!(check(&machine, record).unknown, 1);

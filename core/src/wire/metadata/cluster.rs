@@ -2,11 +2,11 @@
 
 use super::NodeMode;
 use crate::id::{ClusterId, ClusterIdentity, Incarnation, NodeId, RequestId, Role, StoreId};
-use crate::liveness::HealthChange;
+use crate::liveness::{HealthChange, Unreachable};
 use crate::repair::RepairSummary;
 use crate::settings::SettingChange;
 use crate::slowness::SlowPeer;
-use crate::time::ClusterTime;
+use crate::time::{ClusterTime, WallTime};
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -142,6 +142,8 @@ pub struct StorageNodeInfo {
     pub slow_for: Vec<(NodeId, SlowPeer)>,
     /// True if a third of the other nodes, and at least two, report this node as slow. It then gets less work.
     pub slow: bool,
+    /// Present if the node is alive, but other storage nodes cannot reach it.
+    pub unreachable: Option<Unreachable>,
 }
 
 /// The load of a storage node, sent with every heartbeat.
@@ -167,6 +169,8 @@ pub struct StorageLoad {
     pub backup_age_ms: Option<u64>,
     /// Number of chunks on the node that belong to an earlier history of the metadata. They are kept.
     pub unknown_chunks: u64,
+    /// When the certificate of the node expires.
+    pub certificate_expires: Option<WallTime>,
 }
 
 /// Requests the latest health changes of a storage node. Changes before the election of the current leader are not
@@ -267,6 +271,8 @@ pub struct UnhealthyNode {
     pub refuses_chunks: bool,
     /// True if several other nodes report this node as slow. It then gets less work.
     pub slow: bool,
+    /// Present if the node is alive, but other storage nodes cannot reach it.
+    pub unreachable: Option<Unreachable>,
 }
 
 /// Requests the cluster time of the last applied log entry. This time is at most a few minutes behind the leader's
@@ -314,6 +320,8 @@ pub struct NodeDescription {
     pub actor_restarts: u64,
     /// Milliseconds since the node's process started.
     pub uptime_ms: u64,
+    /// When the certificate of the node expires.
+    pub certificate_expires: WallTime,
     /// The actors (components that restart after a failure) of the node, in the order in which they start.
     pub actors: Vec<ActorInfo>,
     /// The memory and CPU time that the node's process uses, if the operating system reports them.

@@ -20,6 +20,8 @@ pub struct ForwardRequest {
 pub struct ServeForwarded {
     /// The name in the client's certificate, which the forwarding node has checked.
     pub client: String,
+    /// True if the client's certificate has the role `admin`.
+    pub is_admin: bool,
     /// The request of the client.
     pub request: ForwardRequest,
 }

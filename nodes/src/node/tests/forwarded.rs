@@ -15,7 +15,7 @@ impl TestCluster {
 }
 
 fn for_client<R: Request>(request: &R) -> ServeForwarded {
-    ServeForwarded { client: "alice".to_owned(), request: ForwardRequest::new(request) }
+    ServeForwarded { client: "alice".to_owned(), is_admin: false, request: ForwardRequest::new(request) }
 }
 
 #[tokio::test]
@@ -31,6 +31,8 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     assert_eq!(cluster.list_as(client, &for_client(&list)).await, refused);
     // A metadata node may send this request, but a client may not.
     assert_eq!(cluster.list_as(follower, &for_client(&for_client(&list))).await, refused);
+    let remove = dfs_core::wire::metadata::RemoveMetadataNode { node: NodeId(9) };
+    assert_eq!(cluster.list_as(follower, &for_client(&remove)).await, refused);
     let twice = cluster.list_as(follower, &for_client(&ForwardRequest::new(&list))).await;
     assert_eq!(twice, Err(CallError::Refused(Refusal::Malformed)));
     // The leader itself does not forward. The client can reach it.

@@ -1,4 +1,4 @@
-//! Limits how many permits of a pool one client can hold. A permit is the right to work on one request.
+//! Limits how many permits of a pool one client can hold. A permit is the right to one request or connection.
 //!
 //! A client that holds its maximum (its share) waits or is refused, while other clients can still get the remaining
 //! permits. So a client that sends many requests, or does not read the responses, does not affect others.
@@ -7,8 +7,7 @@
 //! metadata nodes have no such limit, because each node limits the requests that it sends. Memory: one small record for
 //! each client that holds a permit.
 
-use dfs_core::id::Role;
-use dfs_transport::identity::PeerIdentity;
+use crate::identity::PeerIdentity;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -32,7 +31,7 @@ impl ClientShares {
     /// Returns the semaphore that limits this client, or `None` if the peer is a node, which has no limit.
     #[must_use]
     pub fn of(&self, peer: &PeerIdentity) -> Option<Arc<Semaphore>> {
-        if peer.role != Role::Client {
+        if !peer.role.is_client() {
             return None;
         }
         let mut clients = self.clients.lock();
@@ -50,7 +49,8 @@ impl ClientShares {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_transport::identity::TrustDomain;
+    use crate::identity::TrustDomain;
+    use dfs_core::id::Role;
 
     fn peer(role: Role, name: &str) -> PeerIdentity {
         PeerIdentity::new(TrustDomain(1), role, name).unwrap()

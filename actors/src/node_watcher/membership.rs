@@ -87,7 +87,7 @@ impl WatcherArguments {
         let incarnation = match known {
             Some(incarnation) => incarnation,
             None => {
-                self.check_takeover(node, &request, inbound.deadline).await?;
+                self.check_takeover(node, &request, inbound).await?;
                 self.raft.write(RegisterNode { node, boot, store, address }).await?
             }
         };
@@ -102,14 +102,16 @@ impl WatcherArguments {
 
     /// Checks that a process with another data directory or address may take the number of a storage node. It may be a clone of
     /// the node's machine, or have a wrong disk.
-    async fn check_takeover(&self, node: NodeId, request: &Register, deadline: Instant) -> Result<(), Refusal> {
+    async fn check_takeover(&self, node: NodeId, request: &Register, inbound: &InboundRequest) -> Result<(), Refusal> {
         let nodes = self.raft.storage_nodes();
         let known = nodes.get(node).filter(|known| known.mode != NodeMode::Removed);
         let Some(known) = known.filter(|known| (known.store, known.address) != (request.store, request.address)) else {
             return Ok(());
         };
-        let status = self.handle.status(vec![node], deadline).await?.pop().unwrap_or_default();
-        match status.health {
+        let status = self.handle.status(vec![node], inbound.deadline).await?.pop().unwrap_or_default();
+        // If the request comes from the port of the old process, that one has ended. Its lost copies must not count any longer.
+        let health = if inbound.address == known.address { Health::Dead } else { status.health };
+        match health {
             Health::Unknown => Err(Refusal::Unavailable),
             Health::Alive => {
                 let (first, second) = (known.address, request.address);

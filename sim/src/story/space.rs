@@ -20,6 +20,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("A disk that returns after its files were freed loses their chunks (51)."),
         story("room-returns", 3, 3, room_returns)
             .shows("A cluster that stores and deletes many times its capacity does not stay full (51)."),
+        story("freed-early", 1, 3, freed_early)
+            .shows("A deleted file is freed before its time when the disks are full (51)."),
         story("room-returns-without-holes", 3, 3, room_returns_without_holes)
             .shows("Space also returns on file systems that cannot free parts of a file (51)."),
         story("surplus-copies", 3, 4, surplus_copies)
@@ -128,6 +130,14 @@ async fn room_returns(stage: &Stage<'_>) {
     stage.wait(minutes(25)).await;
     stage.expect_stored(AllStorage, 0).await;
     stage.expect_no_segments(AllStorage).await;
+}
+
+async fn freed_early(stage: &Stage<'_>) {
+    stage.leave_room(AllStorage, mib(12)).await;
+    stage.upload("a", mib(1)).await;
+    stage.delete("a").await;
+    stage.wait(minutes(22)).await;
+    stage.expect_stored(AllStorage, 0).await;
 }
 
 async fn room_returns_without_holes(stage: &Stage<'_>) {

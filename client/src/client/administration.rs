@@ -76,7 +76,7 @@ impl Client {
     /// a new backup. The bytes of all parts together are the backup file.
     ///
     /// # Errors
-    /// [`Refusal::BackupGone`] if the backup has to start again, because the
+    /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start again, because the
     /// leader has changed or has written a new snapshot.
     pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await

@@ -153,6 +153,8 @@ async fn a_storage_node_can_only_speak_for_itself() {
     let load = StorageLoad::default();
     cluster.launcher(&["kill", "storage-2"]).succeeds();
     wait_until("node 2 is dead", || health(&cluster, 2) == "dead");
+    // The wait has blocked the runtime, so the old connection has timed out.
+    let other = TestPeer::new(&cluster, Role::Storage, "2");
     let claim = Register { may_replace: true, boot: BootId(59), store, cluster: None, address, load };
     let registered = other.call(&metadata, &claim).await.expect("its own registration is accepted");
     assert!(registered.incarnation > Incarnation(1));

@@ -100,6 +100,15 @@ impl Cluster {
         self.upload(&file, name).succeeds();
     }
 
+    /// Uploads a file, and waits until all its copies count. An upload needs only a majority of them.
+    pub fn put_replicated(&self, name: &str, bytes: &[u8]) {
+        self.put(name, bytes);
+        let wanted = self.json(&["stat", "--name", name])["replication"].as_u64();
+        wait_within(3 * TIMEOUT, "the file has all its copies", || {
+            crate::repair::copies(self, name).iter().all(|(holders, _)| Some(holders.len() as u64) == wanted)
+        });
+    }
+
     /// Downloads the file `name` and returns its bytes.
     pub fn get(&self, name: &str) -> Vec<u8> {
         let scratch = self.scratch();

@@ -48,11 +48,7 @@ pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
 fn damaged_data_is_never_returned_and_another_replica_is_read() {
     let cluster = Cluster::start(1, 3);
     let content = bytes(300_000, 28);
-    cluster.put("file", &content);
-    wait_until("all three nodes have the chunk", || {
-        let nodes = cluster.json(&["nodes"]);
-        nodes["storage"].as_array().unwrap().iter().all(|node| node["chunks"] == 1)
-    });
+    cluster.put_replicated("file", &content);
     let pattern = &content[150_000..150_032];
     assert_eq!(flip_bits(&cluster, "storage-1", pattern), 1);
     assert_eq!(flip_bits(&cluster, "storage-2", pattern), 1);
@@ -72,7 +68,7 @@ fn damaged_data_is_never_returned_and_another_replica_is_read() {
 fn success_is_never_reported_below_the_write_quorum() {
     let cluster = Cluster::start(1, 3);
     let content = bytes(5_000_000, 24);
-    cluster.put("whole", &content);
+    cluster.put_replicated("whole", &content);
     cluster.launcher(&["kill", "storage-3"]).succeeds();
     cluster.put("degraded", &content);
     assert!(cluster.get("degraded") == content);

@@ -87,8 +87,7 @@ fn repair_starts_as_soon_as_a_node_can_store_copies() {
     cluster.launcher(&["kill", "storage-4"]).succeeds();
     wait_until("node 4 is dead", || health(&cluster, 4) == "dead");
     let content = bytes(9_000_000, 45);
-    cluster.put("file", &content);
-    wait_until("three copies", || copies(&cluster, "file").iter().all(|(holders, _)| holders.len() == 3));
+    cluster.put_replicated("file", &content);
     cluster.launcher(&["kill", "storage-1"]).succeeds();
     wait_until("node 1 is dead", || health(&cluster, 1) == "dead");
     assert!(copies(&cluster, "file").iter().all(|(holders, _)| holders.contains(&1)), "its copies are still listed");

@@ -8,7 +8,7 @@ use crate::repair::{copies, health, start_cluster};
 fn a_drained_node_is_removed_and_nothing_is_missing() {
     let cluster = start_cluster(1, 4);
     let content = bytes(9_000_000, 1);
-    cluster.put("a", &content);
+    cluster.put_replicated("a", &content);
     let holders: Vec<String> = copies(&cluster, "a")[0].0.iter().map(|node| format!("storage-{node}")).collect();
     let (node, other) = (holders[0].as_str(), holders[1].as_str());
     cluster.run(&["drain", "storage-9"]).fails(3, "there is no node storage-9");

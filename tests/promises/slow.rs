@@ -28,7 +28,7 @@ impl Drop for PausedNode {
 fn a_hanging_node_hardly_delays_readers() {
     let cluster = Cluster::start(1, 3);
     let content = bytes(12_000_000, 27);
-    cluster.put("file", &content);
+    cluster.put_replicated("file", &content);
     let took = |what: &str| {
         let began = Instant::now();
         assert!(cluster.get("file") == content, "{what}");

@@ -79,8 +79,7 @@ fn verify_names_what_it_cannot_check() {
     cluster.run(&["verify", "--all"]).succeeds();
     cluster.run(&["verify", "--name", "a"]).fails(3, "no such file: a");
     cluster.run(&["verify", "--prefix", "a"]).fails(3, "no file name begins with \"a\"");
-    cluster.put("a", b"content");
-    wait_until("three copies", || holders(&cluster, "a").len() == 3);
+    cluster.put_replicated("a", b"content");
     cluster.launcher(&["kill", "storage-2"]).succeeds();
     let result = cluster.run(&["verify", "--name", "a", "--timeout", "2s"]).fails(5, "1 copy was not checked");
     let lines: Vec<&str> = result.stdout.lines().collect();

@@ -56,3 +56,16 @@ fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
         machine.delete(number.into(), by_name("a")).unwrap();
     });
 }
+
+#[test]
+fn freeing_a_file_costs_the_same_after_many_others() {
+    let mut machine = Machine::with_nodes(3);
+    let free = |machine: &mut Machine, number: u32| {
+        machine.upload("a", 1);
+        machine.delete_tried_at(number.into(), by_name("a"), machine.now).unwrap();
+        machine.now += delete_grace_ms();
+        assert_eq!(machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }), Ok(true));
+    };
+    free(&mut machine, 0);
+    costs_the_same(&mut machine, 1..100, free);
+}

@@ -18,7 +18,7 @@ pub enum NodeMode {
         /// When the node is active again, in cluster time.
         until: ClusterTime,
     },
-    /// The node gets no new chunks, and its copies move to other nodes.
+    /// The node is not chosen for new chunks, and its copies move to other nodes.
     Draining,
     /// The node is no longer a part of the cluster. Its copies do not count, and its data directory is refused.
     Removed,

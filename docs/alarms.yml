@@ -54,6 +54,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "storage nodes cannot reach another one; see dfs-cli status"
+      - alert: DfsStorageNodeDraining
+        expr: dfs_storage_nodes_draining > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "A storage node is draining or waits to be removed; see dfs-cli status"
       - alert: DfsStorageNodeDead
         expr: max by (node) (dfs_storage_node_dead) > 0
         for: 1m

@@ -24,6 +24,7 @@ use crate::storage_node::StorageNode;
 use deletion::Deletion;
 use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
+use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
@@ -105,6 +106,8 @@ pub struct HeartbeatArguments {
     pub meter: Arc<HeartbeatMeter>,
     /// The reason why the cluster refuses this process for good. Empty until that happens.
     pub refused: Arc<OnceLock<String>>,
+    /// Where the node is.
+    pub location: Location,
 }
 
 /// Counts heartbeats and their durations, for metrics.
@@ -252,8 +255,10 @@ impl HeartbeatArguments {
             may_replace: self.may_replace,
             cluster: store.cluster(),
             address: self.address,
+            location: self.location.clone(),
             load: store.load(),
         };
+        let known = request.cluster;
         let registered = leader.call(&request, |_| CALL_WITHIN).await?;
         leader.set_members(registered.members.clone());
         // The node must save its cluster id before it serves requests. That fails while its disk is full.
@@ -268,6 +273,10 @@ impl HeartbeatArguments {
         self.node.time.restart();
         self.endpoint.set_cluster(registered.cluster);
         self.endpoint.set_incarnation(registered.incarnation);
+        if known.is_some_and(|known| known != cluster) {
+            // Recovered metadata does not know the copies that have moved since its backup.
+            self.scrub.take_inventory();
+        }
         if !self.ready.swap(true, Ordering::Relaxed) {
             let Registered { cluster, incarnation, .. } = registered;
             tracing::info!(cluster = %cluster.id, %incarnation, "registered with the cluster");
@@ -288,7 +297,15 @@ impl HeartbeatArguments {
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
         let unknown_chunks = self.scrub.unknown_chunks();
         let certificate_expires = Some(self.endpoint.certificate_expires());
-        let load = StorageLoad { pending_copies, certificate_expires, backup_age_ms, unknown_chunks, ..store.load() };
+        let disk_errors = store.checks().damaged + store.checks().read_errors;
+        let load = StorageLoad {
+            pending_copies,
+            disk_errors,
+            certificate_expires,
+            backup_age_ms,
+            unknown_chunks,
+            ..store.load()
+        };
         let Registered { cluster, incarnation, .. } = *registered;
         let backup = self.backups.last_entry(cluster.history);
         Heartbeat {
@@ -313,6 +330,7 @@ impl HeartbeatArguments {
     ) {
         deletion.begin(reply.freed);
         self.scrub.change_settings(&reply.settings);
+        self.scrub.delete_surplus(reply.surplus);
         self.node.replicator.change_settings(&reply.settings);
         leader.set_members(reply.members);
         self.node.time.advance(reply.cluster_time);

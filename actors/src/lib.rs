@@ -6,6 +6,7 @@
 pub mod backup_actor;
 pub mod chunk_store_actor;
 pub mod engine;
+pub mod event_log;
 pub mod heartbeat;
 pub mod listener;
 pub mod meter;

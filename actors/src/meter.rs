@@ -64,6 +64,12 @@ impl Histogram {
 }
 
 impl Distribution {
+    /// Returns how many operations took longer than `limit`, which is one of the bounds of the buckets.
+    #[must_use]
+    pub fn count_above(&self, limit: Duration) -> u64 {
+        self.counts[BUCKETS_US.partition_point(|bound| u128::from(*bound) <= limit.as_micros())..].iter().sum()
+    }
+
     /// Returns the total number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {

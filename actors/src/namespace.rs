@@ -14,6 +14,7 @@
 
 mod forward;
 mod location;
+mod operation;
 mod overview;
 mod small_file;
 mod upload;
@@ -21,6 +22,7 @@ mod upload;
 pub use small_file::IdPool;
 
 use crate::engine::raft::RaftHandle;
+use crate::event_log::EventLog;
 use crate::listener::{AdmittedRequest, Route};
 use crate::node_watcher::WatcherHandle;
 use crate::repair_scheduler::RepairHandle;
@@ -31,10 +33,10 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
-    DeleteFile, DeleteFiles, ForwardRequest, ListDeleted, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads,
-    LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory, OpenFile, PrepareFile, ReadBackup,
-    RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetNodeMode, ShowSettings, ShowTime, StatFile, StoreFile,
-    WhoLeads,
+    DeleteFile, DeleteFiles, ExplainChunks, FindReceipts, ForwardRequest, ListDeleted, ListEvents, ListExtents,
+    ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory,
+    OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetNodeMode, SetReplication,
+    ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_transport::endpoint::InboundRequest;
@@ -79,6 +81,8 @@ pub struct NamespaceArguments {
     pub entropy: Entropy,
     /// Ids of file versions for small files.
     pub ids: IdPool,
+    /// Records decisions for operators.
+    pub events: EventLog,
 }
 
 impl Actor for NamespaceActor {
@@ -156,14 +160,28 @@ impl NamespaceArguments {
             NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
             ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.read(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
-            ChangeSettings::METHOD => respond(inbound, |request: ChangeSettings, _| raft.write(request)).await,
-            SetNodeMode::METHOD => respond(inbound, |request: SetNodeMode, _| raft.write(request)).await,
+            ChangeSettings::METHOD => respond(inbound, |request, _| self.change_settings(request, client)).await,
+            SetNodeMode::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
+            SetReplication::METHOD => respond(inbound, |request: SetReplication, _| raft.write(request)).await,
+            ShowReplication::METHOD => {
+                respond(inbound, |ShowReplication { name }, _| {
+                    raft.read(move |view| meta::show_replication(view, &name))
+                })
+                .await;
+            }
+            ListEvents::METHOD => {
+                respond(inbound, |ListEvents { first }, _| raft.read(move |view| meta::events(view, first))).await;
+            }
+            FindReceipts::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
+            }
+            ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
             CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
             AddMetadataNode::METHOD => {
-                respond(inbound, |AddMetadataNode { node }, _| raft.add_member(node)).await;
+                respond(inbound, |AddMetadataNode { node }, _| self.add_member(node, client)).await;
             }
             RemoveMetadataNode::METHOD => {
-                respond(inbound, |RemoveMetadataNode { node }, _| raft.remove_member(node)).await;
+                respond(inbound, |RemoveMetadataNode { node }, _| self.remove_member(node, client)).await;
             }
             ReadBackup::METHOD => {
                 respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;

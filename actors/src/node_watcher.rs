@@ -17,19 +17,23 @@ pub use backup_nodes::BackupNodes;
 pub use freed_space::FreedSpace;
 
 use crate::engine::raft::RaftHandle;
+use crate::event_log::EventLog;
 use crate::listener::{AdmittedRequest, Route};
 use crate::repair_scheduler::{Observation, RepairHandle};
 use crate::seat::{AskError, Seat};
-use dfs_core::id::{Incarnation, NodeId};
+use dfs_core::disk_errors::DiskErrors;
+use dfs_core::id::{Incarnation, NodeId, NodeName, RequestId};
 use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus};
+use dfs_core::location::Domains;
 use dfs_core::meta::{self, NodeRecord, StorageNodes};
 use dfs_core::placement::PlacementCandidate;
 use dfs_core::repair::NodeFacts;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::slowness::SlowPeer;
-use dfs_core::wire::metadata::{Health, StorageLoad};
+use dfs_core::wire::metadata::{Health, NodeMode, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
-use dfs_transport::world::{OwnedTask, Scope};
+use dfs_transport::world::{Entropy, OwnedTask, Scope};
+use futures_util::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +61,7 @@ pub enum WatcherMessage {
     /// All registered storage nodes, sent at each [`HEALTH_INTERVAL`]. The watcher then updates the health of these nodes.
     Registered(Arc<StorageNodes>),
     /// Reply with those of the given storage nodes that can store new chunks.
-    Candidates(Vec<NodeId>, RpcReplyPort<Vec<PlacementCandidate>>),
+    Candidates(Vec<(NodeId, Domains)>, RpcReplyPort<Vec<PlacementCandidate>>),
     /// Reply with the storage nodes that this one should try to reach.
     Probed(NodeId, RpcReplyPort<Vec<NodeId>>),
     /// Reply with the status of each of the given storage nodes, in the same order.
@@ -90,7 +94,11 @@ impl WatcherHandle {
     ///
     /// # Errors
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
-    pub async fn candidates(&self, nodes: Vec<NodeId>, deadline: Instant) -> Result<Vec<PlacementCandidate>, AskError> {
+    pub async fn candidates(
+        &self,
+        nodes: Vec<(NodeId, Domains)>,
+        deadline: Instant,
+    ) -> Result<Vec<PlacementCandidate>, AskError> {
         self.0.ask(|port| WatcherMessage::Candidates(nodes, port), deadline).await
     }
 
@@ -129,6 +137,10 @@ pub struct WatcherArguments {
     pub backups: BackupNodes,
     /// Frees the space of deleted files.
     pub freed: FreedSpace,
+    /// Records decisions for operators.
+    pub events: EventLog,
+    /// Draws the ids of requests.
+    pub entropy: Entropy,
 }
 
 /// The state of a running [`NodeWatcher`].
@@ -145,17 +157,39 @@ struct Leadership {
     tracker: HealthTracker,
     _polling: OwnedTask<()>,
     _reclaiming: OwnedTask<()>,
+    _recording: OwnedTask<()>,
+    settings: ClusterSettings,
+    disk_errors: DiskErrors,
+    /// The task that begins the drain of a failing node.
+    draining: Option<OwnedTask<()>>,
 }
 
 impl WatcherState {
     fn became_leader(&mut self, settings: ClusterSettings, me: &ActorRef<WatcherMessage>) {
         // This node may have lost and regained the leadership without a message about the loss.
         self.arguments.repair.deposed();
-        let tracker = HealthTracker::new(settings, self.started.elapsed());
-        let WatcherArguments { scope, raft, freed, .. } = &self.arguments;
+        let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
+        let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
         let polling = scope.spawn(poll_registered(raft.clone(), me.clone())).owned();
         let reclaiming = scope.spawn(freed.clone().reclaim(raft.clone())).owned();
-        self.leadership = Some(Leadership { tracker, _polling: polling, _reclaiming: reclaiming });
+        let leadership = raft.leadership();
+        if let Some(leader) = leadership.leader {
+            events.add(
+                "leader",
+                None,
+                format!("{} is the leader in term {}", NodeName::metadata(leader.node), leadership.term),
+            );
+        }
+        let recording = scope.spawn(events.clone().write(raft.clone())).owned();
+        self.leadership = Some(Leadership {
+            tracker,
+            settings,
+            disk_errors: DiskErrors::default(),
+            draining: None,
+            _recording: recording,
+            _polling: polling,
+            _reclaiming: reclaiming,
+        });
     }
 
     /// Updates the health of these nodes and logs each change.
@@ -163,6 +197,13 @@ impl WatcherState {
         let Some(Leadership { tracker, .. }) = &mut self.leadership else { return };
         for (node, change) in tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time()) {
             let HealthChange { from, to, cause, .. } = change;
+            if (from, to) != (Health::Unknown, Health::Alive) {
+                self.arguments.events.add(
+                    "health",
+                    Some(node),
+                    format!("{} is {to}: {cause}", NodeName::storage(node)),
+                );
+            }
             // Lines of events with a name are always logged, also if a node keeps changing.
             if matches!(to, Health::Suspect | Health::Dead) {
                 tracing::warn!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
@@ -172,13 +213,14 @@ impl WatcherState {
         }
     }
 
-    /// Sends the health of all registered nodes to the `RepairScheduler`.
-    fn report(&self, nodes: &StorageNodes) {
-        let Some(Leadership { tracker, .. }) = &self.leadership else { return };
+    /// Sends the health of all registered nodes to the `RepairScheduler`, and drains a node whose disk is failing.
+    fn report(&mut self, nodes: &StorageNodes) {
+        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) = &mut self.leadership else { return };
         let now = self.started.elapsed();
         let time = self.arguments.raft.cluster_time();
         let facts = |record: &NodeRecord| {
-            let load = tracker.load(record.node).unwrap_or_default();
+            let load = tracker.load(record.node).inspect(|load| disk_errors.record(record.node, load.disk_errors, now));
+            let load = load.unwrap_or_default();
             let facts = NodeFacts {
                 address: record.address,
                 incarnation: record.incarnation,
@@ -188,13 +230,25 @@ impl WatcherState {
                 mode: record.mode.at(time),
                 available_bytes: load.available_bytes,
                 writes: load.writes,
+                chunk_bytes: load.chunk_bytes,
+                domains: nodes.domains(record.node),
                 takes_chunks: !load.refuses_chunks,
                 is_reachable: tracker.unreachable(record.node, now).is_none(),
             };
             (record.node, facts)
         };
         let nodes = nodes.iter().map(facts).collect();
-        self.arguments.repair.observed(Observation { listened: tracker.has_listened(now), nodes });
+        draining.take_if(|task| task.now_or_never().is_some());
+        if draining.is_none()
+            && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
+        {
+            *draining = Some(self.arguments.scope.spawn(drain(self.arguments.clone(), node, errors)).owned());
+        }
+        self.arguments.repair.observed(Observation {
+            listened: tracker.has_listened(now),
+            nodes,
+            settings: settings.clone(),
+        });
     }
 }
 
@@ -234,9 +288,13 @@ impl Actor for NodeWatcher {
             (WatcherMessage::BecameLeader(settings), _) => state.became_leader(settings, &me),
             (WatcherMessage::LostLeadership, _) => {
                 state.leadership = None;
+                state.arguments.events.clear();
                 state.arguments.repair.deposed();
             }
-            (WatcherMessage::SettingsChanged(settings), Some(tracker)) => tracker.change_settings(settings, now),
+            (WatcherMessage::SettingsChanged(settings), Some(tracker)) => {
+                tracker.change_settings(settings.clone(), now);
+                state.leadership.iter_mut().for_each(|leadership| leadership.settings.clone_from(&settings));
+            }
             (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
                 let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } = heartbeat;
                 tracker.record_heartbeat(node, incarnation, load, leaving, now);
@@ -262,6 +320,19 @@ impl Actor for NodeWatcher {
         }
         Ok(())
     }
+}
+
+/// Begins the drain of a node whose disk has had `errors` errors.
+async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
+    let WatcherArguments { raft, events, entropy, .. } = arguments;
+    let (request, first_tried) = (RequestId(entropy.wide_number()), raft.cluster_time());
+    if raft.write(SetNodeMode { request, first_tried, node, mode: NodeMode::Draining }).await.is_ok() {
+        let text = format!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
+        tracing::warn!("{text}");
+        events.add("mode", Some(node), text);
+    }
+    // The next decision must see the new mode.
+    sleep(2 * HEALTH_INTERVAL).await;
 }
 
 /// Sends all registered storage nodes to the watcher at each [`HEALTH_INTERVAL`].

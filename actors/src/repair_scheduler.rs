@@ -7,24 +7,28 @@
 //!
 //! Every second, the `NodeWatcher` sends the health of all storage nodes. When a node has finished an order, its
 //! heartbeat contains a receipt, which is stored in the Raft log and then passed to this actor. Groups are read in
-//! rounds, one task at a time. A round reads at most twice [`REPAIR_PAGE_MAX`] groups. The reply to a heartbeat
+//! rounds, one task at a time. A round reads at most three times [`REPAIR_PAGE_MAX`] groups. The reply to a heartbeat
 //! contains at most [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the supervision
 //! tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
-//! `dfs_core::repair` decides which copies to make. Nothing here deletes a finished copy.
+//! `dfs_core::repair` decides which copies to make, and its [`Balancer`] which ones to move or delete.
 
+mod announcer;
 mod round;
 
 use crate::engine::raft::RaftHandle;
+use crate::event_log::EventLog;
 use crate::seat::{AskError, Seat};
+use announcer::Announcer;
 use dfs_core::id::NodeId;
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
-    ClusterView, KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, assess,
-    plan,
+    Balancer, ChunkExplanation, ClusterView, GroupFacts, GroupScan, KnownNodes, NodeFacts, OrderLeases, OrderOutbox,
+    RepairBacklog, RepairSummary, ScanSchedule, assess, explain, plan,
 };
-use dfs_core::wire::membership::{CopyReason, Order, OrderMark, OrderOutcome, Receipt};
-use dfs_core::wire::metadata::{Health, NodeMode};
+use dfs_core::settings::ClusterSettings;
+use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
+use dfs_core::wire::metadata::Health;
 use dfs_transport::world::{OwnedTask, Scope};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -48,7 +52,12 @@ pub struct Observation {
     pub listened: bool,
     /// All registered storage nodes, with their health and free space.
     pub nodes: KnownNodes,
+    /// The settings of the cluster.
+    pub settings: ClusterSettings,
 }
+
+/// The orders for a storage node, and the surplus copies that it should delete.
+pub type NodeOrders = (Vec<Order>, Vec<InventoryRecord>);
 
 /// A message to the [`RepairScheduler`].
 pub enum RepairMessage {
@@ -57,7 +66,7 @@ pub enum RepairMessage {
     /// Groups of chunks were read from the metadata. The scheduler now plans their repair.
     Read(Box<RepairRound>),
     /// A storage node sent a heartbeat. Reply with the orders for this node.
-    Heartbeat(NodeId, RpcReplyPort<Vec<Order>>),
+    Heartbeat(NodeId, RpcReplyPort<NodeOrders>),
     /// Check these receipts (results of repair orders) before they are recorded, and reply with the corrected ones. See
     /// [`RepairHandle::judge`].
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
@@ -68,6 +77,8 @@ pub enum RepairMessage {
     Recorded(NodeId, Vec<Receipt>),
     /// Reply with the progress of repair.
     Summary(RpcReplyPort<RepairSummary>),
+    /// Reply with an explanation of the chunk in these groups that is in the worst state. Only a leader replies.
+    Explain(Vec<GroupFacts>, RpcReplyPort<Option<ChunkExplanation>>),
     /// This metadata node is no longer the leader. The scheduler forgets its progress.
     Deposed,
 }
@@ -93,7 +104,7 @@ impl RepairHandle {
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn orders(&self, node: NodeId, deadline: Instant) -> Result<Vec<Order>, AskError> {
+    pub async fn orders(&self, node: NodeId, deadline: Instant) -> Result<NodeOrders, AskError> {
         self.seat.ask(|orders| RepairMessage::Heartbeat(node, orders), deadline).await
     }
 
@@ -157,6 +168,8 @@ pub struct RepairArguments {
     pub raft: RaftHandle,
     /// The handle through which others reach this actor.
     pub handle: RepairHandle,
+    /// Records decisions for operators.
+    pub events: EventLog,
 }
 
 /// The state of a running [`RepairScheduler`].
@@ -176,6 +189,8 @@ struct RepairProgress {
     backlog: RepairBacklog,
     leases: OrderLeases,
     outbox: OrderOutbox,
+    balancer: Balancer,
+    announcer: Announcer,
     /// The task that reads groups of chunks from the metadata. `None` if no groups are being read.
     reading: Option<OwnedTask<()>>,
     copies_made: u64,
@@ -185,6 +200,14 @@ struct RepairProgress {
     /// The time since which there have always been copies in progress, and the value of `bytes_made` at that time. Used
     /// to estimate how long repair will take.
     pace_since: Option<(Duration, u64)>,
+}
+
+impl RepairProgress {
+    /// Returns the groups to search for copies that should move. Repair comes first.
+    fn page_of_moves(&self) -> Option<GroupScan> {
+        let knows_losses = self.seen.as_ref()?.listened && !self.agenda.is_urgent();
+        self.balancer.next_page().filter(|_| knows_losses && !self.backlog.is_busy())
+    }
 }
 
 impl RepairState {
@@ -203,11 +226,18 @@ impl RepairState {
         progress.orders_failed += progress.leases.expire(&observation.nodes, now) as u64;
         progress.agenda.observe(&observation.nodes);
         progress.outbox.observe(&observation.nodes);
+        progress.balancer.observe(&observation.nodes, &observation.settings, &progress.leases, now);
         if progress.seen.as_ref().is_none_or(|seen| has_changed(seen, &observation)) {
             progress.backlog.hurry_all(now);
         }
         progress.seen = Some(observation);
+        self.announce();
         self.read(me);
+    }
+
+    fn announce(&mut self) {
+        let (summary, now) = (self.summary(), self.now());
+        self.progress.announcer.observe(summary, now, &self.arguments.events);
     }
 
     /// Starts to read the next groups of chunks from the metadata, unless a read is in progress or there is nothing to
@@ -224,12 +254,13 @@ impl RepairState {
         }
         let due = if may_plan { progress.backlog.due(now, REPAIR_PAGE_MAX) } else { Vec::new() };
         let page = progress.agenda.next(now);
-        if due.is_empty() && page.is_none() {
+        let moves = progress.page_of_moves();
+        if due.is_empty() && page.is_none() && moves.is_none() {
             return;
         }
         let (arguments, me) = (self.arguments.clone(), me.clone());
         let reading = async move {
-            let round = RepairRound::read(&arguments, due, page).await;
+            let round = RepairRound::read(&arguments, due, page, moves).await;
             let _ = me.send_message(RepairMessage::Read(Box::new(round)));
         };
         progress.reading = Some(self.arguments.scope.spawn(reading).owned());
@@ -241,7 +272,7 @@ impl RepairState {
         let progress = &mut self.progress;
         progress.reading = None;
         let (Some(seen), Some(found)) = (&progress.seen, round.found) else { return };
-        let FoundGroups { groups, next, unindexed } = found;
+        let FoundGroups { groups, next, unindexed, movable } = found;
         if let Some(page) = &round.page {
             progress.agenda.read(page, next, now);
         }
@@ -261,13 +292,17 @@ impl RepairState {
         }
         let time = self.arguments.raft.cluster_time();
         let situation = ClusterView { nodes: &seen.nodes, listened: seen.listened, now, time };
-        let plan = plan(&needy, &situation, &mut progress.leases);
+        let mut plan = plan(&needy, &situation, &mut progress.leases);
         let waits = plan.waits();
         for (group, _) in &needy {
             let place = (group.file, group.group);
             let waits = waits.get(&place).copied();
+            progress.balancer.choose_surplus(group, &situation);
             let is_stuck = waits.is_some_and(|(why, _)| why.is_stuck());
             progress.backlog.planned(place, waits, now + if is_stuck { LOOK_AGAIN_STUCK } else { LOOK_AGAIN });
+        }
+        if let Some((groups, next)) = movable {
+            plan.orders.extend(progress.balancer.plan((&groups, next), &situation, &mut progress.leases));
         }
         for (node, task) in plan.orders {
             progress.outbox.put(node, Order { mark: round.mark, task, token: None }, now);
@@ -277,18 +312,23 @@ impl RepairState {
         } else {
             progress.pace_since.get_or_insert((now, progress.bytes_made));
         }
+        // A short repair can be over before the next observation.
+        if progress.leases.copies() > 0 && !progress.announcer.knows_of_repair() {
+            self.announce();
+        }
         // Losses that this leader does not know yet are read without a pause. Otherwise the next round starts when new
         // node health arrives.
-        if progress.agenda.is_urgent() {
+        if self.progress.agenda.is_urgent() || self.progress.page_of_moves().is_some() {
             self.read(me);
         }
     }
 
     /// Replies to a heartbeat with the orders for this storage node, unless the caller no longer waits for the reply.
-    fn hand_out(&mut self, node: NodeId, orders: RpcReplyPort<Vec<Order>>) {
+    fn hand_out(&mut self, node: NodeId, orders: RpcReplyPort<NodeOrders>) {
         if !orders.is_closed() {
             let now = self.now();
-            let _ = orders.send(self.progress.outbox.hand_out(node, &mut self.progress.leases, now));
+            let RepairProgress { outbox, leases, balancer, .. } = &mut self.progress;
+            let _ = orders.send((outbox.hand_out(node, leases, now), balancer.hand_out(node)));
         }
     }
 
@@ -307,9 +347,7 @@ impl RepairState {
     fn alive_without_copies_to(&self, node: NodeId) -> BTreeSet<NodeId> {
         let is_target = self.progress.leases.busy(node).takes > 0;
         let seen = self.progress.seen.iter().filter(|seen| seen.listened && !is_target);
-        let nodes = seen
-            .flat_map(|seen| &seen.nodes)
-            .filter(|(_, facts)| facts.health == Health::Alive && facts.mode == NodeMode::Active);
+        let nodes = seen.flat_map(|seen| &seen.nodes).filter(|(_, facts)| facts.is_in_service());
         nodes.map(|(node, _)| *node).collect()
     }
 
@@ -325,6 +363,13 @@ impl RepairState {
             progress.backlog.hurry((receipt.chunk.blob.file, receipt.chunk.index.group()), now);
         }
         self.read(me);
+    }
+
+    fn explain(&self, groups: &[GroupFacts], port: RpcReplyPort<Option<ChunkExplanation>>) {
+        let RepairProgress { seen: Some(seen), leases, backlog, .. } = &self.progress else { return };
+        let (now, time) = (self.now(), self.arguments.raft.cluster_time());
+        let view = ClusterView { nodes: &seen.nodes, listened: seen.listened, now, time };
+        let _ = port.send(explain(groups, &view, leases, backlog));
     }
 
     fn summary(&self) -> RepairSummary {
@@ -344,6 +389,7 @@ impl RepairState {
             orders_failed: progress.orders_failed,
             unindexed_groups: progress.unindexed_groups,
             held_back: backlog.waits(),
+            balance: progress.balancer.summary(),
             files_below: backlog.files_with(|needs| needs.chunks_below > 0),
             files_unavailable: backlog.files_with(|needs| needs.chunks_unavailable > 0),
             ..RepairSummary::default()
@@ -400,6 +446,7 @@ impl Actor for RepairScheduler {
             RepairMessage::Alive(node, alive) => drop(alive.send(state.alive_without_copies_to(node))),
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
             RepairMessage::Summary(summary) => drop(summary.send(state.summary())),
+            RepairMessage::Explain(groups, port) => state.explain(&groups, port),
             RepairMessage::Deposed => state.progress = RepairProgress::default(),
         }
         Ok(())

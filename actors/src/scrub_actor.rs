@@ -13,6 +13,7 @@ use crate::storage_node::StorageNode;
 use crate::transfer::read_back::read_from_disk;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::wire::membership::InventoryRecord;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::OwnedTask;
@@ -20,6 +21,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 /// Scrubbing saves its position at once if it has spent more time than this on one chunk.
@@ -43,16 +45,38 @@ pub struct ScrubHandle {
     unknown: Arc<AtomicU64>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
+    /// The copies that the leader has last named as surplus.
+    surplus: watch::Sender<Vec<InventoryRecord>>,
+    /// Asks for an early inventory.
+    hurry: Arc<Notify>,
 }
 
 impl Default for ScrubHandle {
     fn default() -> ScrubHandle {
         let period_ms = Arc::new(ClusterSettings::default().scrub_period_ms.into());
-        ScrubHandle { seat: Seat::default(), unknown: Arc::default(), period_ms }
+        ScrubHandle {
+            seat: Seat::default(),
+            unknown: Arc::default(),
+            period_ms,
+            hurry: Arc::default(),
+            surplus: watch::Sender::default(),
+        }
     }
 }
 
 impl ScrubHandle {
+    /// Begins an inventory as soon as possible.
+    pub fn take_inventory(&self) {
+        self.hurry.notify_one();
+    }
+
+    /// Deletes these copies if the leader permits it. Replaces an earlier list that was not begun yet.
+    pub fn delete_surplus(&self, records: Vec<InventoryRecord>) {
+        if !records.is_empty() {
+            self.surplus.send_replace(records);
+        }
+    }
+
     /// Takes over the current settings of the cluster.
     pub fn change_settings(&self, settings: &ClusterSettings) {
         self.period_ms.store(settings.scrub_period_ms, Ordering::Relaxed);

@@ -46,7 +46,7 @@ impl Exit {
         (Exit::Integrity, "stored data is damaged or cannot be read"),
         (Exit::LocalFile, "a local file cannot be read or written"),
         (Exit::SourceChanged, "a local file changed while it was uploaded"),
-        (Exit::Incomplete, "some nodes of the local cluster did not start, or fsck found too few copies"),
+        (Exit::Incomplete, "some nodes of the local cluster did not start, or copies are missing or misplaced"),
         (Exit::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
     ];
 

@@ -5,6 +5,7 @@
 //!
 //! Deliberately absent: output to the user.
 
+mod fault;
 mod layout;
 mod lock;
 mod log_file;
@@ -17,6 +18,7 @@ mod shape;
 mod spawn;
 mod stop;
 
+pub use fault::follow_faults;
 pub use layout::Layout;
 pub use shape::Shape;
 

@@ -107,6 +107,7 @@ pub mod tests {
         let failure = ActorFailure { ago_ms: 61_000, reason: "disk full".to_owned() };
         let actor = ActorInfo { name: "RaftActor".to_owned(), running: true, restarts: 2, last_failure: Some(failure) };
         let description = NodeDescription {
+            requests: Vec::new(),
             certificate_expires: dfs_core::time::WallTime(0),
             role: name.role,
             node: name.id,
@@ -117,7 +118,12 @@ pub mod tests {
             uptime_ms: 5_000,
             actors: vec![actor],
             process: Some(ProcessUsage { cpu_ms: 100, resident_bytes: 1 << 20, resident_peak_bytes: 2 << 20 }),
-            work: NodeWork { sent_bytes: 1000, syncs: 10, log_index: (name.role == Role::Metadata).then_some(7) },
+            work: NodeWork {
+                received_bytes: 0,
+                sent_bytes: 1000,
+                syncs: 10,
+                log_index: (name.role == Role::Metadata).then_some(7),
+            },
             metrics: Some("127.0.0.1:7001".parse().unwrap()),
         };
         NodeReport { name, address: "127.0.0.1:7001".parse().unwrap(), description: Ok(description) }

@@ -3,6 +3,7 @@
 mod append;
 mod bench;
 mod certs;
+mod chaos;
 mod cluster;
 mod completions;
 mod copy;
@@ -10,6 +11,7 @@ mod delete;
 mod demo;
 mod directory;
 mod download;
+mod events;
 mod fsck;
 mod list;
 mod man;
@@ -17,13 +19,17 @@ mod meta;
 mod r#move;
 mod node;
 pub mod nodes;
+mod rebalance;
+mod replication;
 mod settings;
 mod sim;
 mod stat;
 mod status;
+mod top;
 mod undelete;
 mod upload;
 mod verify;
+mod why;
 
 use crate::failure::Failure;
 use clap::Subcommand;
@@ -48,6 +54,8 @@ pub enum Verb {
     Delete(delete::DeleteArgs),
     /// Restore deleted and replaced files
     Undelete(undelete::UndeleteArgs),
+    /// Show or change the number of copies of a file or directory
+    Replication(replication::ReplicationArgs),
     /// Check every copy of files, and replace those that are damaged
     Verify(verify::VerifyArgs),
     /// List the files that lack copies
@@ -60,8 +68,16 @@ pub enum Verb {
     Status(status::StatusArgs),
     /// Show the state of the nodes, or remove one
     Nodes(nodes::NodesArgs),
+    /// Explain the state of a file, chunk or storage node
+    Why(why::WhyArgs),
+    /// List what the cluster has decided, and why
+    Events(events::EventsArgs),
+    /// Watch nodes, throughput and repair
+    Top(top::TopArgs),
     /// Move all data off a storage node
     Drain(nodes::mode::DrainArgs),
+    /// Wait until data is spread evenly over nodes and zones
+    Rebalance(rebalance::RebalanceArgs),
     /// Let a storage node be away for a while without repair
     Maintenance(nodes::mode::MaintenanceArgs),
     /// Add, remove, back up and recover metadata nodes
@@ -72,6 +88,8 @@ pub enum Verb {
     Bench(bench::BenchArgs),
     /// Run a local cluster
     Cluster(cluster::ClusterVerbArgs),
+    /// Inject faults into a local cluster, and measure how it recovers
+    Chaos(chaos::ChaosArgs),
     /// Run one node of a cluster
     Node(Box<node::NodeArgs>),
     /// Create and show certificates
@@ -98,18 +116,24 @@ impl Verb {
             Verb::Move(arguments) => arguments.run(),
             Verb::Delete(arguments) => arguments.run(),
             Verb::Undelete(arguments) => arguments.run(),
+            Verb::Replication(arguments) => arguments.run(),
             Verb::Verify(arguments) => arguments.run(),
             Verb::Mkdir(arguments) => arguments.run(),
             Verb::Rmdir(arguments) => arguments.run(),
             Verb::Status(arguments) => arguments.run(),
             Verb::Nodes(arguments) => arguments.run(),
+            Verb::Why(arguments) => arguments.run(),
+            Verb::Events(arguments) => arguments.run(),
+            Verb::Top(arguments) => arguments.run(),
             Verb::Fsck(arguments) => arguments.run(),
             Verb::Drain(arguments) => arguments.run(),
+            Verb::Rebalance(arguments) => arguments.run(),
             Verb::Maintenance(arguments) => arguments.run(),
             Verb::Meta(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),
             Verb::Bench(arguments) => arguments.run(),
             Verb::Cluster(arguments) => arguments.run(),
+            Verb::Chaos(arguments) => arguments.run(),
             Verb::Node(arguments) => arguments.run(),
             Verb::Certs(arguments) => arguments.run(),
             Verb::Demo(arguments) => arguments.run(),

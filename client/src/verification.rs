@@ -178,7 +178,19 @@ impl<'a> Run<'a> {
         let mut states = holders.iter().flat_map(|holder| &holder.states);
         if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
             // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
-            self.client.locate_page(file.file, content.id, group.group).await?;
+            let page = self.client.locate_page(file.file, content.id, group.group).await?;
+            // A copy has moved if the chunk now has enough others.
+            let now = page.groups.first().map_or(&[][..], |group| &group.holders);
+            let has_moved = |node, slot| {
+                let mut holders = now.iter().filter(|holder| holder.held.has(slot));
+                holders.clone().count() >= usize::from(file.replication) && holders.all(|holder| holder.node != node)
+            };
+            let is_stale = |holder: &CheckedHolder| holder.states.iter().any(|(slot, _)| has_moved(holder.node, *slot));
+            if holders.iter().any(is_stale)
+                && let Some(group) = page.groups.first()
+            {
+                return Box::pin(self.check_group(file, content, &page, group)).await;
+            }
         }
         let length = |slot| content.chunk_size.chunk_length(content.size, u64::from(group.group.chunk(slot).0));
         // The contents of a file with several extents can have other numbers of copies.

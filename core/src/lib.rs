@@ -9,10 +9,12 @@
 
 pub mod backoff;
 pub mod checksum;
+pub mod disk_errors;
 pub mod id;
 pub mod leader;
 pub mod limit;
 pub mod liveness;
+pub mod location;
 pub mod mask;
 pub mod meta;
 pub mod name;

@@ -99,6 +99,12 @@ pub const FREED_GROUPS_PER_ENTRY_MAX: u32 = 512;
 pub const UPLOADS_CHECKED_AT_ONCE: usize = 256;
 /// Maximum number of receipts (results of repair orders) in the replicated state. The oldest are removed first.
 pub const RECEIPTS_KEPT_MAX: u64 = 100_000;
+/// Maximum number of groups whose number of copies one log entry changes: 4 TiB with the default chunk size.
+pub const REPLICATED_GROUPS_MAX: u64 = 65_536;
+/// Maximum number of events that the metadata keeps.
+pub const EVENTS_KEPT_MAX: u64 = 10_000;
+/// Maximum number of events in a log entry or a reply.
+pub const EVENTS_PAGE_MAX: usize = 128;
 /// Maximum number of receipts or chunk groups that repair reads from the state at once.
 pub const REPAIR_PAGE_MAX: usize = 256;
 /// Maximum number of groups whose copies one request counts.

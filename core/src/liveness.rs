@@ -9,6 +9,7 @@
 
 use crate::id::{Incarnation, NodeId};
 use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS, PROBED_NODES};
+use crate::location::Domains;
 use crate::placement::PlacementCandidate;
 use crate::settings::ClusterSettings;
 use crate::slowness::{PeerReports, SlowPeer};
@@ -300,8 +301,12 @@ impl HealthTracker {
     /// that have not sent a heartbeat to a new leader yet. So writes continue after an election. Nodes that reported a
     /// full or failed disk are left out.
     #[must_use]
-    pub fn candidates(&self, registered: impl IntoIterator<Item = NodeId>, now: Duration) -> Vec<PlacementCandidate> {
-        let candidate = |node| {
+    pub fn candidates(
+        &self,
+        registered: impl IntoIterator<Item = (NodeId, Domains)>,
+        now: Duration,
+    ) -> Vec<PlacementCandidate> {
+        let candidate = |(node, domains)| {
             let fresh = match self.health(node, now) {
                 Health::Alive => self.unreachable(node, now).is_none(),
                 Health::Unknown => false,
@@ -309,7 +314,7 @@ impl HealthTracker {
             };
             let StorageLoad { available_bytes, writes, refuses_chunks, .. } = self.load(node).unwrap_or_default();
             let slow = self.is_slow(node, now);
-            (!refuses_chunks).then_some(PlacementCandidate { node, available_bytes, writes, fresh, slow })
+            (!refuses_chunks).then_some(PlacementCandidate { node, available_bytes, writes, fresh, slow, domains })
         };
         registered.into_iter().filter_map(candidate).collect()
     }

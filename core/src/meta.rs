@@ -24,6 +24,7 @@
 //! | placed on | node, generation, file, group: this store of the node has copies of the group (`group_index`) | empty |
 //! | repair needs | kind of repair, file, group: the group needs this repair (`group_index`) | empty |
 //! | receipts | number | the result of a repair order (`receipt`) |
+//! | events | number | a decision of the leader or an operator (`event`) |
 //! | extents | file, offset | a range of uploaded bytes (`extent`) |
 //! | uses | content, file: the file has extents of what was uploaded for `content` | empty |
 //! | unused | time, file: the file version has had no name since then | empty |
@@ -48,6 +49,7 @@ mod copies;
 mod copy_count;
 mod directory;
 mod error;
+mod event;
 mod extent;
 mod generation;
 mod group;
@@ -69,6 +71,7 @@ mod record;
 pub mod recovery;
 mod removal;
 mod rename;
+mod replication;
 mod report;
 mod request;
 mod resume;
@@ -87,13 +90,14 @@ mod tests;
 
 pub use command::{
     Allocation, Command, CreateUpload, CreatedUpload, Entry, Initialise, LogCommand, Outcome, PlaceGroup, ReclaimSpace,
-    RecordCopies, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile, Tick, UncountCopies,
+    RecordCopies, RecordEvents, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile, Tick, UncountCopies,
 };
 pub use copies::{KnownChunk, KnownPage, known_chunks};
 pub use copy_count::count_copies;
 pub use error::{DamagedRecord, MetadataError, StateError};
+pub use event::events;
 pub use extent::list_extents;
-pub use group_facts::group_facts;
+pub use group_facts::{chunk_facts, group_facts};
 pub use group_index::{scan_groups, unindexed_groups};
 pub use inventory::check_inventory;
 /// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
@@ -106,10 +110,11 @@ pub use read::{
     PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, stat,
     time, token_secret,
 };
-pub use receipt::receipts;
+pub use receipt::{find_receipts, receipts};
 pub use reclaim::{can_reclaim, expired_uploads, freed_blobs, listed_bytes};
 pub use record::{CopyChange, NodeRecord, ReceiptRecord};
 pub use removal::list_deleted;
+pub use replication::show_replication;
 pub use resume::{OpenGroup, locate_upload, resumption_state};
 pub use small_file::{confirm as confirm_small_file, placement as small_file_placement};
 pub use storage_nodes::StorageNodes;

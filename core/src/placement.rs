@@ -1,11 +1,11 @@
 //! Chooses the storage nodes for a group of chunks.
 //!
-//! The choice is random, weighted by free space and by writes in progress, so that disks fill evenly and no node is
+//! Copies go to different failure domains ([`crate::location`]). Among nodes that are equally good for that,
+//! the choice is random, weighted by free space and by writes in progress, so that disks fill evenly and no node is
 //! overloaded. The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
-//!
-//! Not implemented yet: failure domains.
 
 use crate::id::NodeId;
+use crate::location::Domains;
 use crate::refusal::Refusal;
 
 /// A node that others report as slow is this many times less likely to be chosen for new chunks.
@@ -24,6 +24,8 @@ pub struct PlacementCandidate {
     pub fresh: bool,
     /// True if other nodes report this node as slow. It is then chosen less often.
     pub slow: bool,
+    /// The failure domains of the node.
+    pub domains: Domains,
 }
 
 impl PlacementCandidate {
@@ -36,8 +38,8 @@ impl PlacementCandidate {
     }
 }
 
-/// Chooses at least `needed` and up to `wanted` of the `candidates` at random. Nodes with recent heartbeats come first.
-/// Nodes with much free space and few writes are more likely. The same arguments, including `seed`, always give the
+/// Chooses at least `needed` and up to `wanted` of the `candidates` at random. Nodes with recent heartbeats come first,
+/// then those in other failure domains. Nodes with much free space and few writes are more likely. The same arguments, including `seed`, always give the
 /// same result.
 ///
 /// Each node may be a candidate only once.
@@ -67,24 +69,28 @@ pub fn choose(
     if chosen.len() < needed {
         draw(&avoided, needed, &mut random, &mut chosen);
     }
-    Ok(chosen)
+    Ok(chosen.iter().map(|candidate| candidate.node).collect())
 }
 
 /// Adds random nodes from `from` to `chosen` until `chosen` has `count` nodes or none is left. Nodes with recent
 /// heartbeats are added first.
-fn draw(from: &[&PlacementCandidate], count: usize, random: &mut SplitMix64, chosen: &mut Vec<NodeId>) {
+fn draw(from: &[&PlacementCandidate], count: usize, random: &mut SplitMix64, chosen: &mut Vec<PlacementCandidate>) {
     for fresh in [true, false] {
         let pool = from.iter().filter(|candidate| candidate.fresh == fresh);
-        let mut pool: Vec<(NodeId, u64)> = pool.map(|candidate| (candidate.node, candidate.weight())).collect();
+        let mut pool: Vec<&PlacementCandidate> = pool.copied().collect();
         while chosen.len() < count && !pool.is_empty() {
-            let total: u128 = pool.iter().map(|(_, weight)| u128::from(*weight)).sum();
-            let mut left = random.below(total);
-            let hit = pool.iter().position(|(_, weight)| {
-                let hit = left < u128::from(*weight);
-                left = left.saturating_sub(u128::from(*weight));
+            let taken: Vec<Domains> = chosen.iter().map(|candidate| candidate.domains).collect();
+            let least = pool.iter().map(|candidate| candidate.domains.overlap(&taken)).min();
+            let weight = |candidate: &&PlacementCandidate| {
+                if Some(candidate.domains.overlap(&taken)) == least { u128::from(candidate.weight()) } else { 0 }
+            };
+            let mut left = random.below(pool.iter().map(weight).sum());
+            let hit = pool.iter().map(weight).position(|weight| {
+                let hit = left < weight;
+                left = left.saturating_sub(weight);
                 hit
             });
-            chosen.push(pool.swap_remove(hit.unwrap_or(0)).0);
+            chosen.push(*pool.swap_remove(hit.unwrap_or(0)));
         }
     }
 }

@@ -13,13 +13,16 @@
 //! Copies on a draining node are live, but are replaced like lost ones, after those. Copies on a dead node in maintenance are
 //! not replaced while their chunk has a write quorum of live ones.
 //!
-//! Repair only adds copies. Surplus ones are deleted when their node asks for it (`meta::surplus`). When a new copy is
+//! Repair only adds copies. The [`Balancer`] moves copies, and chooses surplus ones to delete. When a new copy is
 //! recorded, the record of the lost copy that it replaces is removed in the same log entry (`meta::receipt`).
 //!
 //! Excluded: clocks and randomness. The node for a new copy is derived from the chunk id, so that a new leader tends to
-//! plan the same copy as the previous one. Not implemented yet: failure domains and rebalancing.
+//! plan the same copy as the previous one.
 
 mod backlog;
+mod balancer;
+mod explanation;
+mod fill;
 mod lease;
 mod outbox;
 mod plan;
@@ -29,6 +32,8 @@ mod scan_schedule;
 mod tests;
 
 pub use backlog::{GroupNeeds, RepairBacklog, assess};
+pub use balancer::{BalanceState, BalanceSummary, Balancer};
+pub use explanation::{ChunkExplanation, NodeVerdict, explain};
 pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
@@ -36,6 +41,7 @@ pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSche
 
 use crate::checksum::Digest;
 use crate::id::{ChunkId, Epoch, FileId, GroupIndex, Incarnation, NodeId};
+use crate::location::Domains;
 use crate::time::ClusterTime;
 use crate::wire::metadata::{Health, NodeMode};
 use serde::{Deserialize, Serialize};
@@ -73,6 +79,24 @@ pub struct NodeFacts {
     pub takes_chunks: bool,
     /// False if other storage nodes cannot reach the node. It is then chosen last.
     pub is_reachable: bool,
+    /// Total size of the chunks on the node in bytes.
+    pub chunk_bytes: u64,
+    /// The failure domains of the node.
+    pub domains: Domains,
+}
+
+impl NodeFacts {
+    /// Returns true if the node is alive, and neither draining nor in maintenance.
+    #[must_use]
+    pub fn is_in_service(&self) -> bool {
+        (self.health, self.mode) == (Health::Alive, NodeMode::Active)
+    }
+
+    /// Returns true if copies can be moved to the node.
+    #[must_use]
+    pub fn takes_moves(&self) -> bool {
+        self.is_in_service() && self.takes_chunks && self.is_reachable
+    }
 }
 
 /// What the repair planner knows about a group of chunks.
@@ -88,6 +112,18 @@ pub struct GroupFacts {
     pub purpose: FileStatus,
     /// The chunks of the group that were reported as durable.
     pub chunks: Vec<ChunkFacts>,
+}
+
+impl GroupFacts {
+    /// Returns true if the upload is complete, and the file can be read or restored.
+    fn is_stored(&self) -> bool {
+        matches!(self.purpose, FileStatus::Visible | FileStatus::Removed)
+    }
+
+    /// Returns true if a chunk of the group has more copies than it needs on nodes that are in service.
+    fn has_surplus(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
+        self.is_stored() && chunk.in_service(nodes).count() > usize::from(self.replication)
+    }
 }
 
 /// The status of a file. It determines whether the file is repaired.
@@ -163,6 +199,30 @@ impl ChunkFacts {
         self.count(|copy| copy.is_live(nodes))
     }
 
+    /// Returns true if a copy of the chunk counts on this node.
+    #[must_use]
+    pub fn is_on(&self, node: NodeId) -> bool {
+        self.copies.iter().any(|copy| copy.counts && copy.node == node)
+    }
+
+    /// Returns the failure domains of the copies that stay.
+    fn domains(&self, nodes: &KnownNodes) -> Vec<Domains> {
+        let staying = self.copies.iter().filter(|copy| copy.stays(nodes));
+        staying.filter_map(|copy| Some(nodes.get(&copy.node)?.domains)).collect()
+    }
+
+    /// Returns true if a copy could move to a node with which the others share fewer failure domains.
+    #[must_use]
+    pub fn is_misplaced(&self, nodes: &KnownNodes) -> bool {
+        let free = nodes.iter().filter(|(node, facts)| facts.is_in_service() && !self.is_on(**node));
+        crate::location::can_improve(&self.domains(nodes), free.map(|(_, facts)| facts.domains))
+    }
+
+    fn in_service<'c>(&'c self, nodes: &'c KnownNodes) -> impl Iterator<Item = (&'c CopyFacts, &'c NodeFacts)> {
+        let counted = self.copies.iter().filter(|copy| copy.counts);
+        counted.filter_map(|copy| Some((copy, nodes.get(&copy.node).filter(|node| node.is_in_service())?)))
+    }
+
     fn count(&self, is: impl Fn(&CopyFacts) -> bool) -> u32 {
         u32::try_from(self.copies.iter().filter(|copy| is(copy)).count()).unwrap_or(u32::MAX)
     }
@@ -211,4 +271,6 @@ pub struct RepairSummary {
     pub eta: Option<Duration>,
     /// Number of chunks that have to wait for repair, by the reason for the wait.
     pub held_back: BTreeMap<WaitReason, u64>,
+    /// The progress of rebalancing.
+    pub balance: BalanceSummary,
 }

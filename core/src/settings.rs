@@ -37,6 +37,12 @@ pub struct ClusterSettings {
     /// How much repair a storage node does while clients use it: the time of its copies, in percent of their time and the pauses
     /// after them. Chunks with a single copy are copied without pauses.
     pub repair_share: u64,
+    /// MiB per second that the whole cluster moves to balance nodes and failure domains; 0 moves nothing.
+    pub rebalance_mib_per_s: u64,
+    /// Two storage nodes count as balanced if fewer MiB than this would have to move.
+    pub rebalance_min_mib: u64,
+    /// Damaged chunks and read errors within a day after which a storage node is drained; 0 for never.
+    pub drain_after_errors: u64,
 }
 
 /// Error: a cluster setting is out of bounds, or two settings contradict each other.
@@ -92,6 +98,9 @@ impl Default for ClusterSettings {
             delete_grace_ms: 24 * 60 * 60 * 1000,
             scrub_period_ms: 14 * 24 * 60 * 60 * 1000,
             repair_share: 30,
+            rebalance_mib_per_s: 32,
+            rebalance_min_mib: 256,
+            drain_after_errors: 100,
         }
     }
 }

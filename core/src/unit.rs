@@ -56,7 +56,8 @@ pub struct Milliseconds(pub u64);
 #[error("{0:?} is not a time; write a whole number with ms, s, min, h or d, such as 500ms, 30s or 2min")]
 pub struct InvalidTime(String);
 
-const TIMES: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1)];
+const TIMES: [(&str, u64); 6] =
+    [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl fmt::Display for Milliseconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

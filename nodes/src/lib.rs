@@ -7,6 +7,7 @@
 //! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the settings file.
 
 pub mod environment;
+pub mod fault;
 mod metrics;
 pub mod node;
 mod parts;

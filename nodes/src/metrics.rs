@@ -204,6 +204,8 @@ async fn cluster(text: &mut MetricsText, namespace: &NamespaceArguments) {
         "Storage nodes that are alive, but that others cannot reach.",
         unreachable,
     );
+    let draining = cluster.storage_troubled.iter().filter(|node| node.mode == NodeMode::Draining).count();
+    text.gauge("dfs_storage_nodes_draining", "Storage nodes that are draining or drained.", draining);
     text.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
     text.gauge("dfs_metadata_nodes_responding", "Metadata nodes that respond.", cluster.metadata_responding);
     text.gauge("dfs_files", "Committed files.", cluster.files);
@@ -234,6 +236,7 @@ fn repair(text: &mut MetricsText, repair: &RepairSummary) {
     write(GAUGE, "dfs_repair_missing_bytes", "Bytes of the missing copies.", repair.bytes_missing);
     write(GAUGE, "dfs_repair_copies_running", "Copies in progress.", repair.copies_under_way);
     write(COUNTER, "dfs_repair_copies_total", "Copies made under this leader.", repair.copies_made);
+    write(COUNTER, "dfs_rebalance_bytes_total", "Bytes that this leader has ordered to move.", repair.balance.bytes);
     let help = "Orders that failed or timed out under this leader.";
     write(COUNTER, "dfs_repair_orders_failed_total", help, repair.orders_failed);
     let help = "Groups that were missing in an index under this leader; more than 0 is a bug.";

@@ -12,6 +12,7 @@ use dfs_actors::engine::key_value::metered::MeteredStores;
 use dfs_actors::engine::key_value::{KeyValue, KeyValueError, KeyValueStores};
 use dfs_actors::engine::raft::{self, InitialiseError, OpenRaft, RaftEngine, RaftOpenError};
 use dfs_actors::engine::report_outbox::ReportOutbox;
+use dfs_actors::event_log::EventLog;
 use dfs_actors::heartbeat::{HeartbeatArguments, HeartbeatHandle};
 use dfs_actors::listener::Gate;
 use dfs_actors::meter::Meter;
@@ -23,6 +24,7 @@ use dfs_actors::scrub_actor::ScrubHandle;
 use dfs_actors::storage_node::{ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode};
 use dfs_actors::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_core::id::{BootId, ClusterId, NodeId, Role};
+use dfs_core::location::Location;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ByteCount;
@@ -135,7 +137,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleSettings::Storage { metadata, reserve } => {
             // The chunk store locks the directory itself.
             lock = None;
-            opening.storage(stores.clone(), metadata, reserve, settings.may_be_empty).await?
+            opening.storage(stores.clone(), metadata, reserve, settings.may_be_empty, settings.location).await?
         }
     };
     let parts = Arc::new(NodeParts {
@@ -204,6 +206,7 @@ impl Opening<'_> {
             repair: RepairHandle::default(),
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
+            events: EventLog::new(world.wall_clock.clone()),
         }))
     }
 
@@ -213,6 +216,7 @@ impl Opening<'_> {
         seeds: Vec<HostAddress>,
         reserve: Option<ByteCount>,
         may_replace: bool,
+        mut location: Location,
     ) -> Result<RoleParts, StartError> {
         let Opening { world, endpoint, address, node, disk } = self;
         let (scope, entropy) = (&world.scope, world.entropy.clone());
@@ -245,7 +249,11 @@ impl Opening<'_> {
             seeds: seeds.clone(),
             disk: backup_disk,
         };
+        if location.host.is_empty() {
+            location.host = address.ip().to_string();
+        }
         let heartbeat = HeartbeatArguments {
+            location,
             handle: HeartbeatHandle::default(),
             may_replace,
             backups: backups.handle.clone(),

@@ -7,16 +7,18 @@ use dfs_actors::engine::disk::metered::MeteredDisk;
 use dfs_actors::engine::key_value::metered::MeteredStores;
 use dfs_actors::heartbeat::HeartbeatArguments;
 use dfs_actors::listener::Gate;
-use dfs_actors::meter::Meter;
+use dfs_actors::meter::{Meter, MethodReport};
 use dfs_actors::namespace::NamespaceArguments;
 use dfs_actors::supervisor::TreeStatus;
 use dfs_core::time::whole_milliseconds;
-use dfs_core::wire::metadata::{NodeDescription, NodeWork};
+use dfs_core::wire::Service;
+use dfs_core::wire::metadata::{NodeDescription, NodeWork, RequestCount};
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::World;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The components that all actors of a node share.
@@ -49,7 +51,16 @@ impl NodeParts {
     /// Returns the node's role, number, software version and current state.
     pub fn describe(&self) -> NodeDescription {
         let identity = self.endpoint.identity();
+        let count = |report: MethodReport| RequestCount {
+            method: report.method.to_owned(),
+            finished: report.durations.count(),
+            slow: report.durations.count_above(Duration::from_secs(1)),
+        };
+        // The requests of Raft are streams that stay open.
+        let methods =
+            self.meter.methods().into_iter().filter(|report| !matches!(report.service, Service::Raft | Service::Node));
         NodeDescription {
+            requests: methods.map(count).collect(),
             role: identity.role,
             certificate_expires: self.endpoint.certificate_expires(),
             node: identity.node().unwrap_or_default(),
@@ -68,6 +79,7 @@ impl NodeParts {
             process: self.machine.as_ref().and_then(|_| process::usage()),
             work: NodeWork {
                 sent_bytes: self.endpoint.traffic().bytes().0,
+                received_bytes: self.endpoint.traffic().bytes().1,
                 syncs: [&self.disk.meter.syncs, &self.stores.syncs]
                     .map(|histogram| histogram.distribution().count())
                     .iter()

@@ -18,6 +18,7 @@ pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;
 
 use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::location::Location;
 use dfs_core::unit::ByteCount;
 use dfs_transport::address::HostAddress;
 use layer::Layers;
@@ -43,6 +44,7 @@ pub struct Setting {
 }
 
 const NODES: &[Role] = &[Role::Metadata, Role::Storage];
+const DOMAIN: &str = "up to 63 letters, digits and -_.:";
 const REQUIRED: &str = "none; must be set";
 
 /// The valid UDP payload sizes, in bytes. QUIC needs at least 1200. Ten packets of the maximum size fit into one send
@@ -83,6 +85,12 @@ pub const SETTINGS: &[Setting] = &[
     Setting { key: "reserve_bytes", roles: &[Role::Storage], default: "1GiB or 5 % of the file system, whichever is more",
         bounds: "size such as 512MiB or 20GiB; 0 keeps nothing free",
         about: "free space to keep for the index and for deletes; below it, new chunks are refused" },
+    Setting { key: "zone", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
+        about: "zone of this node, such as a room or a site; copies are spread over zones first" },
+    Setting { key: "rack", roles: &[Role::Storage], default: "none", bounds: DOMAIN,
+        about: "rack of this node in its zone" },
+    Setting { key: "host", roles: &[Role::Storage], default: "the advertised IP address", bounds: DOMAIN,
+        about: "machine of this node in its rack" },
     Setting { key: "snapshot_entries", roles: &[Role::Metadata], default: "20000", bounds: "100 to 1000000",
         about: "minimum number of log entries between snapshots; the log must also be as large as the last snapshot" },
     Setting { key: "cache_bytes", roles: NODES, default: "64MiB", bounds: "size such as 256MiB, at least 1MiB",
@@ -208,6 +216,8 @@ pub struct NodeSettings {
     pub log_level: LogFilter,
     /// The format of log lines on standard error.
     pub log_format: LogFormat,
+    /// Where a storage node is.
+    pub location: Location,
 }
 
 impl NodeSettings {
@@ -237,6 +247,8 @@ impl NodeSettings {
         let snapshot_entries = |value: &Value| value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries));
         let cache = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
         let udp_payload = |value: &Value| value.parse().filter(|bytes| UDP_PAYLOAD_BYTES.contains(bytes));
+        let name = |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
+        let domain = |key| layers.optional(key, name).map(Option::unwrap_or_default);
         let settings = NodeSettings {
             role: match role {
                 Role::Storage => RoleSettings::Storage {
@@ -257,6 +269,7 @@ impl NodeSettings {
             advertise: layers.optional("advertise", Value::parse)?,
             data: layers.required_path("data")?,
             may_be_empty: false,
+            location: Location { zone: domain("zone")?, rack: domain("rack")?, host: domain("host")? },
             ca: layers.required_path("ca")?,
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,

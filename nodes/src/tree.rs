@@ -44,10 +44,11 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child> {
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
-    let NamespaceArguments { scope, raft, repair, .. } = namespace.clone();
+    let NamespaceArguments { scope, raft, repair, events, entropy, .. } = namespace.clone();
     let endpoint = parts.endpoint.clone();
     let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint };
-    let repair_arguments = RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone() };
+    let repair_arguments =
+        RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone(), events: events.clone() };
     let watcher_arguments = WatcherArguments {
         scope,
         handle: namespace.watcher.clone(),
@@ -55,6 +56,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
         repair,
         backups: BackupNodes::default(),
         freed: FreedSpace::default(),
+        events,
+        entropy,
     };
     let namespace = namespace.clone();
     let routes = {

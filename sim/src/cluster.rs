@@ -273,6 +273,7 @@ impl Cluster {
 /// Returns the settings of a node. Paths are empty, because the simulation provides data and certificates.
 fn settings(role: RoleSettings, node: NodeId, listen: SocketAddr) -> NodeSettings {
     NodeSettings {
+        location: Default::default(),
         role,
         node,
         listen,

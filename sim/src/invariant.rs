@@ -39,9 +39,6 @@ use destroyed_copies::DestroyedCopies;
 use dfs_actors::engine::chunk_store::inspect::{RecordCondition, RecordKey};
 use dfs_core::id::NodeId;
 
-/// The number of copies that each chunk needs.
-const REPLICATION: usize = 3;
-
 trait Invariant {
     /// The name of the invariant in reports.
     const NAME: &'static str;
@@ -132,7 +129,8 @@ impl Invariants {
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
         let is_used = |node: &NodeId, key: &RecordKey| {
             let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);
-            known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= REPLICATION)
+            let copies = state.tables.files.get(&key.chunk.blob.file).map_or(0, |file| file.replication.into());
+            known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= copies)
         };
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {

@@ -82,7 +82,11 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     world.network().set_default_link(plan.link);
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     cluster.start().await?;
-    cluster.initialise(0, ClusterSettings::default()).await?;
+    let usual = ClusterSettings::default();
+    let rebalance_min_mib = if plan.moves_copies { 0 } else { usual.rebalance_min_mib };
+    // An automatic drain could leave too few nodes for what the operator does.
+    let drain_after_errors = if plan.changes_modes || plan.moves_copies { 0 } else { usual.drain_after_errors };
+    cluster.initialise(0, ClusterSettings { rebalance_min_mib, drain_after_errors, ..usual }).await?;
     let shared = SharedRecords {
         large_chunks_every: Some(LARGE_CHUNKS_EVERY),
         replaces_any: true,
@@ -110,6 +114,9 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     };
     tokio::try_join!(futures_util::future::try_join_all(work), faults)?;
     wait_until_replicated(&cluster, judge).await?;
+    if plan.moves_copies {
+        operator::until_balanced(judge).await?;
+    }
     if random.chance(FREES_SPACE_PPM) {
         free_space(&mut cluster, judge).await?;
     }
@@ -202,6 +209,12 @@ async fn rounds(
             return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be read")).into());
         }
         judge.shared.tally.checked(WORKS_AFTER_FAULTS, 1);
+        if plan.moves_copies {
+            let earlier = FileName::new(format!("probe/{}", random.within(1..=number)))?;
+            let copies = u8::try_from(random.within(3..=(plan.shape.storage - 1).max(3)))?;
+            judge.user.client().set_replication(earlier, Some(copies)).await?;
+            operator::move_to_zone(cluster, judge, plan.storage_node(random), random.within(1..=2)).await?;
+        }
         if plan.changes_settings && random.chance(500_000) {
             switch_windows(judge, DetectionWindows::draw(random)).await?;
         }

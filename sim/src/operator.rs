@@ -7,6 +7,7 @@ use crate::fault::{Fault, FaultKind};
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::{Client, ClientError, FileName};
+use dfs_core::repair::BalanceState;
 use dfs_core::wire::metadata::{FileTarget, NodeMode};
 use dfs_nodes::RecoverySource;
 use std::io::IoSlice;
@@ -15,6 +16,8 @@ use tokio::time::{Instant, sleep};
 
 pub const METADATA_IS_RECOVERED: &str = "metadata-is-recovered";
 pub const DRAINS_END: &str = "drains-end";
+
+pub const MOVES_END: &str = "moves-end";
 
 /// Maximum time for a drain. It includes the wait for uploads that were given up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -102,4 +105,28 @@ pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, 
     judge.user.client().set_node_mode(node.id, NodeMode::Removed).await?;
     cluster.recover(node).await?;
     cluster.until_whole(judge.user).await.map(drop)
+}
+
+/// Restarts a storage node in another zone.
+pub async fn move_to_zone(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName, zone: u64) -> Verdict {
+    cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
+    cluster.cluster.member_mut(node)?.set_zone(zone);
+    cluster.recover(node).await?;
+    cluster.until_whole(judge.user).await.map(drop)
+}
+
+/// Waits until rebalancing has stopped, and no chunk is misplaced.
+pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
+    let (client, began) = (judge.user.client(), Instant::now());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let (balance, totals) = (client.status().await?.repair.balance, client.count_copies(None, drop).await?);
+        if balance.state == BalanceState::Balanced && totals.misplaced == 0 {
+            judge.shared.tally.checked(MOVES_END, 1);
+            return Ok(());
+        }
+        if began.elapsed() > DRAIN_TIMEOUT {
+            return Err(Failure::liveness(MOVES_END, format!("{balance:?}, {totals:?}")).into());
+        }
+    }
 }

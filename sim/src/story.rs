@@ -15,6 +15,7 @@ mod members;
 mod metadata;
 mod names;
 mod operators;
+mod placement;
 mod repair;
 mod settings;
 pub mod space;
@@ -94,6 +95,7 @@ impl Story {
             disks::all(),
             space::all(),
             operators::all(),
+            placement::all(),
             stopping::all(),
             repair::all(),
             guards::all(),

@@ -40,6 +40,8 @@ pub struct RunPlan {
     pub recovers_metadata: bool,
     /// True if storage nodes are sometimes draining or in maintenance during a round.
     pub changes_modes: bool,
+    /// True if zones and numbers of copies change, and even small differences between storage nodes are balanced.
+    pub moves_copies: bool,
     /// The kinds of faults that this run injects, each with its weight. A fault with twice the weight is twice as
     /// likely.
     kinds: Vec<(FaultKind, u64)>,
@@ -86,6 +88,7 @@ impl RunPlan {
             keeps_holes,
             recovers_metadata: random.chance(300_000),
             changes_modes: random.chance(300_000),
+            moves_copies: random.chance(400_000),
             kinds,
             victim,
             metadata_victim,
@@ -170,6 +173,7 @@ impl fmt::Display for RunPlan {
         write!(f, "{}", if *keeps_holes { "disks that keep holes, " } else { "" })?;
         write!(f, "{}", if self.recovers_metadata { "recoveries of the metadata, " } else { "" })?;
         write!(f, "{}", if self.changes_modes { "drains and maintenance, " } else { "" })?;
+        write!(f, "{}", if self.moves_copies { "moving copies, " } else { "" })?;
         write!(f, "a snapshot after {snapshot_entries} entries, ")?;
         write!(f, "loss {} ppm, packets up to {} bytes, ", link.loss_ppm, link.udp_payload_max)?;
         write!(f, "up to {faults_max} faults per round, {victim} ")?;

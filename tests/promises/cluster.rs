@@ -11,8 +11,11 @@ use tempfile::TempDir;
 
 /// The maximum number of clusters that run at the same time. Each cluster has several processes.
 const CLUSTERS_MAX: usize = 8;
-/// How long a test waits for a condition or a command.
+/// How long a test waits for a command.
 pub const TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The path of the program under test.
+pub const THIS_BUILD: &str = env!("CARGO_BIN_EXE_dfs-under-test");
 
 /// A running cluster whose data is in a temporary directory.
 pub struct Cluster {
@@ -23,7 +26,12 @@ pub struct Cluster {
 /// Returns a command that runs the program under test. Variables with the prefix `DFS_` are removed from its
 /// environment, and its output is captured.
 pub fn executable() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dfs-under-test"));
+    build(THIS_BUILD)
+}
+
+/// Like [`executable`], for any build of the program.
+pub fn build(path: &str) -> Command {
+    let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("DFS_") {
             command.env_remove(name);
@@ -34,11 +42,14 @@ pub fn executable() -> Command {
 }
 
 impl Cluster {
+    /// Returns a cluster that has no nodes yet.
+    pub fn empty() -> Cluster {
+        Cluster { _permit: ClusterPermit::acquire(), directory: TempDir::new().expect("a temporary directory") }
+    }
+
     /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes.
     pub fn start(metadata: u16, storage: u16) -> Cluster {
-        let permit = ClusterPermit::acquire();
-        let directory = TempDir::new().expect("a temporary directory");
-        let cluster = Cluster { directory, _permit: permit };
+        let cluster = Cluster::empty();
         let (metadata, storage) = (metadata.to_string(), storage.to_string());
         cluster.launcher(&["up", "-m", &metadata, "-s", &storage, "-d"]).succeeds();
         cluster
@@ -104,7 +115,7 @@ impl Cluster {
     pub fn put_replicated(&self, name: &str, bytes: &[u8]) {
         self.put(name, bytes);
         let wanted = self.json(&["stat", "--name", name])["replication"].as_u64();
-        wait_within(3 * TIMEOUT, "the file has all its copies", || {
+        wait_until("the file has all its copies", || {
             crate::repair::copies(self, name).iter().all(|(holders, _)| Some(holders.len() as u64) == wanted)
         });
     }
@@ -153,6 +164,10 @@ impl Cluster {
 
     pub fn address(&self, node: &str) -> String {
         self.local_node(node)["address"].as_str().expect("an address").to_owned()
+    }
+
+    pub fn settings_file(&self, node: &str) -> PathBuf {
+        self.data(node).with_file_name("node.toml")
     }
 
     pub fn data(&self, node: &str) -> PathBuf {
@@ -245,10 +260,11 @@ pub fn finish(child: Child, timeout: Duration) -> Output {
     }
 }
 
-/// Waits until a condition is true. Panics after [`TIMEOUT`].
+/// Waits until a condition is true. Panics after three times [`TIMEOUT`], which is enough for repair to make a copy that
+/// an upload has left out.
 #[track_caller]
 pub fn wait_until(condition: &str, is_met: impl FnMut() -> bool) {
-    wait_within(TIMEOUT, condition, is_met);
+    wait_within(3 * TIMEOUT, condition, is_met);
 }
 
 #[track_caller]

@@ -2,6 +2,7 @@
 //!
 //! `docs/PROMISES.md` lists the promises to users. Doc comments name them by number, such as A15.
 
+mod chaos;
 mod chunk_writer;
 mod cluster;
 mod copies;
@@ -19,6 +20,7 @@ mod names;
 mod operation;
 mod peer;
 mod permissions;
+mod placement;
 mod recovery;
 mod repair;
 mod retiring;
@@ -26,5 +28,6 @@ mod security;
 mod slow;
 mod stopping;
 mod trees;
+mod upgrade;
 mod uploads;
 mod verify;

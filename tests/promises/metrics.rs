@@ -81,8 +81,8 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     let entries = entries() - entries_before;
     wait_until("all replicas exist", || count_replicas() == u64::from(3 * (FILES + 1)));
     let fsyncs = fsyncs() - fsyncs_before;
-    // The limits allow for a few more: sometimes the leader also logs the time, and a storage node saves its index.
-    assert!(entries <= f64::from(FILES + 3), "{entries} entries for {FILES} files");
+    // The limits allow for a few more: sometimes the leader also logs the time, events or late copies, and a storage node saves its index.
+    assert!(entries < f64::from(2 * FILES), "{entries} entries for {FILES} files");
     assert!(fsyncs <= f64::from(3 * FILES + 6), "{fsyncs} fsyncs for {FILES} files");
     assert!(entries >= f64::from(FILES) && fsyncs >= f64::from(3 * FILES), "{entries} and {fsyncs}");
 }

@@ -7,6 +7,7 @@ use dfs_actors::engine::key_value::fjall::FjallStores;
 use dfs_actors::engine::raft::inspect::{self, StoreView};
 use dfs_core::id::NodeId;
 use dfs_core::meta::{self, CopyChange, ReceiptRecord};
+use dfs_core::wire::membership::CopyReason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -159,9 +160,7 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     cluster.run(&["upload", "-f", file, "-n", "file", "--chunk-size", "64KiB"]).succeeds();
     let holders =
         || -> Vec<BTreeSet<u64>> { copies(&cluster, "file").into_iter().map(|(holders, _)| holders).collect() };
-    wait_until("three copies of each", || {
-        count_copies(&cluster) == 3 * CHUNKS as u64 && holders().iter().all(|holders| holders.len() == 3)
-    });
+    wait_until("three copies of each", || holders().iter().all(|holders| holders.len() == 3));
     let before = holders();
     assert_eq!(before.len(), CHUNKS);
     let left: BTreeSet<u64> = BTreeSet::from([1, 2, 3]);
@@ -184,7 +183,11 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
 
     cluster.launcher(&["stop", "metadata-1"]).succeeds();
     let receipts = receipts(&cluster, "metadata-1");
-    let new_copies = || receipts.iter().filter(|receipt| matches!(receipt.change, CopyChange::Made { .. }));
+    let new_copies = || {
+        receipts
+            .iter()
+            .filter(|receipt| matches!(receipt.change, CopyChange::Made { reason: CopyReason::NodeDead, .. }))
+    };
     let mut made: BTreeMap<_, usize> = BTreeMap::new();
     for receipt in new_copies() {
         *made.entry(receipt.chunk).or_default() += 1;

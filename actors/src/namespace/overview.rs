@@ -4,6 +4,7 @@ use super::NamespaceArguments;
 use crate::engine::raft::StateView;
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
+use dfs_core::location::Domains;
 use dfs_core::meta::{self, NodeRecord, StateError};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -45,6 +46,7 @@ impl NamespaceArguments {
             address: NodeAddress { node: record.node, address: record.address },
             incarnation: record.incarnation,
             store: record.store,
+            location: record.location,
             mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
             silent_ms: status.silent.map(whole_milliseconds),
@@ -80,7 +82,9 @@ impl NamespaceArguments {
             return Err(Refusal::Unavailable);
         }
         let alive = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
-        let alive = alive.map(|(record, _)| (record.node, record.mode)).collect();
+        let (known, time) = (self.raft.storage_nodes(), self.raft.cluster_time());
+        let alive =
+            alive.map(|(record, _)| (record.node, (record.mode.at(time), known.domains(record.node)))).collect();
         self.raft.read_local(move |view| meta::count_copies(view, request, &alive)).await
     }
 
@@ -113,7 +117,9 @@ impl NamespaceArguments {
         let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
         let recent_ms = settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS);
+        let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
         Ok(ClusterSummary {
+            domains: Domains::count(&domains),
             cluster: cluster.id,
             leader,
             term: leadership.term,

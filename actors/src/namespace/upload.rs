@@ -23,8 +23,7 @@ impl NamespaceArguments {
         excluded: &[NodeId],
         deadline: Instant,
     ) -> Result<Vec<NodeId>, Refusal> {
-        let registered =
-            self.raft.storage_nodes().iter().filter(|node| node.mode.stays()).map(|node| node.node).collect();
+        let registered = self.raft.storage_nodes().staying().collect();
         let candidates = self.watcher.candidates(registered, deadline).await?;
         let (wanted, needed) = (usize::from(replication), usize::from(write_quorum));
         let chosen = placement::choose(&candidates, wanted, needed, excluded, self.entropy.number());

@@ -4,7 +4,7 @@
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::engine::raft::StateView;
 use crate::token_issuer::TokenIssuer;
-use dfs_core::id::{Incarnation, NodeId};
+use dfs_core::id::{Incarnation, NodeId, NodeName};
 use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
 use dfs_core::refusal::Refusal;
@@ -61,6 +61,10 @@ impl WatcherArguments {
             return Err(Refusal::TooLarge);
         }
         let alive = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        if alive.is_empty() {
+            let drops = self.raft.read(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
+            return Ok(DroppedCopies { dropped: Vec::new(), drops });
+        }
         self.raft.write(UncountCopies { node, incarnation, records, alive }).await
     }
 
@@ -88,7 +92,16 @@ impl WatcherArguments {
             Some(incarnation) => incarnation,
             None => {
                 self.check_takeover(node, &request, inbound).await?;
-                self.raft.write(RegisterNode { node, boot, store, address }).await?
+                let how = match self.raft.storage_nodes().get(node) {
+                    None => "has joined",
+                    Some(known) if known.store == store => "has started",
+                    Some(_) => "has started with another data directory",
+                };
+                let location = request.location;
+                let text = format!("{} {how} at {address}, in {location}", NodeName::storage(node));
+                let incarnation = self.raft.write(RegisterNode { node, boot, store, address, location }).await?;
+                self.events.add("node", Some(node), text);
+                incarnation
             }
         };
         tracing::info!(%node, %incarnation, %store, %address, "a storage node has registered");
@@ -153,7 +166,8 @@ impl WatcherArguments {
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         self.freed.record_space(node, &load);
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
-        let orders = self.permit(node, self.repair.orders(node, inbound.deadline).await?)?;
+        let (orders, surplus) = self.repair.orders(node, inbound.deadline).await?;
+        let orders = self.permit(node, orders)?;
         let released = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
         let freed = match released > deleted_before && !is_deleting {
             true => self.raft.read_local(move |view| meta::freed_blobs(view, deleted_before, released)).await?,
@@ -165,7 +179,17 @@ impl WatcherArguments {
         let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings));
         let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
-        Ok(HeartbeatReply { cluster_time, probed, members, reports_taken, orders, freed, backup_age_max_ms, settings })
+        Ok(HeartbeatReply {
+            cluster_time,
+            probed,
+            members,
+            reports_taken,
+            orders,
+            surplus,
+            freed,
+            backup_age_max_ms,
+            settings,
+        })
     }
 
     /// Adds the tokens with which the storage nodes that receive copies accept them from `source`.

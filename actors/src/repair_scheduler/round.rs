@@ -30,21 +30,33 @@ pub struct FoundGroups {
     pub next: Option<ScanCursor>,
     /// Groups that are missing in an index. Only the scan of all groups looks for them.
     pub unindexed: Vec<GroupId>,
+    /// The groups that were read for rebalancing, and where that search continues.
+    pub movable: Option<(Vec<GroupFacts>, Option<ScanCursor>)>,
 }
 
 impl RepairRound {
-    /// Reads the groups in `due` from the metadata, and the groups of the page if there is one.
-    pub async fn read(arguments: &RepairArguments, due: Vec<GroupId>, page: Option<GroupScan>) -> RepairRound {
+    /// Reads the groups in `due` from the metadata, and the groups of the pages for repair and for rebalancing.
+    pub async fn read(
+        arguments: &RepairArguments,
+        due: Vec<GroupId>,
+        page: Option<GroupScan>,
+        moves: Option<GroupScan>,
+    ) -> RepairRound {
         let leadership = arguments.raft.leadership();
         let mark = OrderMark { term: leadership.term, index: leadership.applied };
         let (places, scan) = (due.clone(), page.clone());
         // If the read fails, the Raft engine ends, and the `RaftActor` reports it.
-        let found = arguments.raft.read_local(move |view| read(view, places, scan)).await.ok();
+        let found = arguments.raft.read_local(move |view| read(view, places, scan, moves)).await.ok();
         RepairRound { mark, due, page, found }
     }
 }
 
-fn read(view: &StateView, mut places: Vec<GroupId>, page: Option<GroupScan>) -> Result<FoundGroups, StateError> {
+fn read(
+    view: &StateView,
+    mut places: Vec<GroupId>,
+    page: Option<GroupScan>,
+    moves: Option<GroupScan>,
+) -> Result<FoundGroups, StateError> {
     let (mut next, mut unindexed) = (None, Vec::new());
     if let Some(scan) = page {
         let (groups, cursor) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
@@ -54,7 +66,12 @@ fn read(view: &StateView, mut places: Vec<GroupId>, page: Option<GroupScan>) -> 
         next = cursor;
         places.extend(groups);
     }
+    let mut movable = None;
+    if let Some(scan) = moves {
+        let (groups, next) = meta::scan_groups(view, &scan, REPAIR_PAGE_MAX)?;
+        movable = Some((meta::group_facts(view, &groups)?, next));
+    }
     places.sort_unstable();
     places.dedup();
-    Ok(FoundGroups { groups: meta::group_facts(view, &places)?, next, unindexed })
+    Ok(FoundGroups { groups: meta::group_facts(view, &places)?, next, unindexed, movable })
 }

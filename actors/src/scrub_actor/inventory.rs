@@ -17,7 +17,7 @@ use dfs_core::wire::membership::{
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Time from the start of the node to its first inventory. Most writes that an earlier process has left are over by then.
 const FIRST_INVENTORY: Duration = Duration::from_secs(10 * 60);
@@ -83,7 +83,7 @@ impl ScrubArguments {
     pub(super) async fn take_inventories(self) {
         let mut pause = FIRST_INVENTORY;
         loop {
-            sleep(self.node.entropy.jitter(pause)).await;
+            self.delete_surplus_until(Instant::now() + self.node.entropy.jitter(pause)).await;
             pause = match self.take_inventory().await {
                 Ok(Left::Nothing) => INVENTORY_INTERVAL,
                 Ok(Left::ReadBacks) => READ_BACK_PAUSE,
@@ -97,9 +97,33 @@ impl ScrubArguments {
         }
     }
 
-    /// Compares all chunks with the metadata.
-    async fn take_inventory(&self) -> Result<Left, InventoryError> {
-        let mut inventory = Inventory {
+    /// Deletes the copies that the leader names as surplus, until the next inventory is `due`. This must not run beside an
+    /// inventory, which could read such a copy back and have it counted again.
+    async fn delete_surplus_until(&self, mut due: Instant) {
+        let (mut named, mut known) = (self.handle.surplus.subscribe(), None);
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(due) => return,
+                () = self.handle.hurry.notified() => return,
+                _ = named.changed() => {}
+            }
+            let keys: Vec<RecordKey> = named.borrow_and_update().iter().map(key).collect();
+            known = known.or_else(|| self.inventory().ok());
+            let Some(inventory) = &mut known else { continue };
+            for keys in keys.chunks(DROPPED_COPIES_MAX) {
+                if let Err(error) = inventory.drop_copies(keys.to_vec()).await {
+                    tracing::debug!(%error, "surplus copies were not deleted");
+                    // They may no longer count, so that only an inventory finds them.
+                    (due, known) = (due.min(Instant::now() + FIRST_INVENTORY), None);
+                    break;
+                }
+            }
+        }
+    }
+
+    fn inventory(&self) -> Result<Inventory<'_>, InventoryError> {
+        Ok(Inventory {
             arguments: self,
             leader: MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT)),
             incarnation: self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?,
@@ -110,7 +134,12 @@ impl ScrubArguments {
             kept: 0,
             missing: 0,
             unverified: Vec::new(),
-        };
+        })
+    }
+
+    /// Compares all chunks with the metadata.
+    async fn take_inventory(&self) -> Result<Left, InventoryError> {
+        let mut inventory = self.inventory()?;
         inventory.compare().await?;
         let Inventory { unknown, deleted, kept, missing, .. } = inventory;
         if deleted > 0 {
@@ -224,7 +253,7 @@ impl Inventory<'_> {
             return Ok(());
         }
         let node = &self.arguments.node;
-        let keys = records.iter().map(|record| RecordKey { chunk: record.chunk, epoch: record.epoch });
+        let keys = records.iter().map(key);
         // A chunk may have been stored since the list was made.
         for RecordKey { chunk, epoch } in node.store.absent(keys.collect()).await? {
             node.reports.add(Receipt::of_missing(chunk, epoch).into());
@@ -259,4 +288,8 @@ impl Inventory<'_> {
 
 fn record(key: &RecordKey) -> InventoryRecord {
     InventoryRecord { chunk: key.chunk, epoch: key.epoch }
+}
+
+fn key(record: &InventoryRecord) -> RecordKey {
+    RecordKey { chunk: record.chunk, epoch: record.epoch }
 }

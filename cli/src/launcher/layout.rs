@@ -77,6 +77,11 @@ impl Layout {
         self.node(name).join("pid")
     }
 
+    /// Returns the file that names the fault which a node is told to have.
+    pub fn fault(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("fault")
+    }
+
     /// Creates the cluster directory unless it exists. A new directory is accessible only to its owner.
     pub fn create(&self) -> Result<(), Failure> {
         create_private(&self.0)

@@ -26,6 +26,7 @@ impl Launcher {
 
         let mut command = Command::new(&self.executable);
         command.arg0("dfs-cli").args(["node", name.role.word(), "--config"]).arg(&settings);
+        command.arg("--fault-file").arg(self.layout.fault(name));
         if initialises {
             let members = record.metadata().into_iter().map(|(name, address)| format!("{}={address}", name.id));
             command.args(["--init", "--unless-done", "--members", &members.collect::<Vec<_>>().join(",")]);

@@ -109,7 +109,8 @@ impl Launcher {
         for (name, process) in &processes {
             let failed =
                 |cause| Failure::new(Exit::Failure, format_args!("cannot send a signal to {name}: {}", plain(&cause)));
-            process.signal(signal).map_err(failed)?;
+            // A suspended process has to run before it can stop.
+            process.signal(signal).and_then(|_| process.signal(Signal::CONT)).map_err(failed)?;
         }
         let deadline = Instant::now() + timeout;
         loop {
@@ -149,7 +150,7 @@ impl Launcher {
     }
 }
 
-fn not_running(name: NodeName) -> Failure {
+pub(super) fn not_running(name: NodeName) -> Failure {
     Failure::new(Exit::NotFound, format_args!("{name} is not running"))
         .hint(format_args!("start it with `dfs-cli cluster restart {name}`"))
 }

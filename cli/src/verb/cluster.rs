@@ -93,14 +93,14 @@ struct NodeArgs {
 }
 
 #[derive(Args, Debug)]
-struct DirectoryArgs {
+pub struct DirectoryArgs {
     /// Directory of the cluster [default: $XDG_STATE_HOME/dfs/cluster or ~/.local/state/dfs/cluster]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
 impl DirectoryArgs {
-    fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
+    pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
         Launcher::new(world, &self.dir.clone().map_or_else(Layout::default_directory, Ok)?, false)
     }
 }

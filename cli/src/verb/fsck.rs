@@ -21,7 +21,7 @@ Examples:
   dfs-cli fsck
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. `verify` also reads the bytes.";
+Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,22 +61,34 @@ impl FsckArgs {
 }
 
 fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> String {
-    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", "FILE"]);
+    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", "FILE"]);
     for (name, file) in files {
-        table.row([&file.unavailable, &file.under_replicated, name]);
+        table.row([&file.unavailable, &file.under_replicated, &file.misplaced, name]);
     }
     let table = if files.is_empty() { String::new() } else { table.to_string() };
     let more = if files.len() == FILES_MAX { "more files are not listed\n" } else { "" };
-    let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
+    let ChunkTotals { chunks, under_replicated, unavailable, misplaced, copies, .. } = totals;
+    let copies = count(copies, "proven copy", "proven copies");
     let chunks = count(chunks, "chunk", "chunks");
-    format!("{table}{more}checked {chunks}: {under_replicated} under-replicated, {unavailable} unavailable\n")
+    format!(
+        "{table}{more}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n"
+    )
 }
 
 fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> Value {
-    let lacking = |totals: &ChunkTotals| json!({ "under_replicated_chunks": totals.under_replicated, "unavailable_chunks": totals.unavailable });
+    let lacking = |totals: &ChunkTotals| {
+        json!({
+            "under_replicated_chunks": totals.under_replicated,
+            "unavailable_chunks": totals.unavailable,
+            "misplaced_chunks": totals.misplaced,
+        })
+    };
     let listed: Vec<Value> =
         files.iter().map(|(name, file)| merged(json!({ "name": name.as_str() }), lacking(file))).collect();
-    merged(lacking(&totals), json!({ "chunks": totals.chunks, "truncated": files.len() == FILES_MAX, "files": listed }))
+    merged(
+        lacking(&totals),
+        json!({ "chunks": totals.chunks, "copies": totals.copies, "truncated": files.len() == FILES_MAX, "files": listed }),
+    )
 }
 
 #[cfg(test)]

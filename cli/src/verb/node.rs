@@ -54,6 +54,9 @@ pub struct NodeArgs {
     /// End this node when the parent process with this id ends
     #[arg(long, value_name = "PID", hide = true)]
     end_with_parent: Option<i32>,
+    /// On SIGUSR1, begin the fault that this file names
+    #[arg(long, value_name = "FILE", hide = true)]
+    fault_file: Option<PathBuf>,
     #[command(flatten, next_help_heading = "Settings")]
     flags: SettingFlags,
 }
@@ -78,7 +81,7 @@ impl NodeArgs {
         }
         certificate::refuse_exposed_key(&settings.key)?;
         let repeats = logging::start(&settings)?;
-        daemon::run(settings, initialisation, repeats)
+        daemon::run(settings, initialisation, repeats, self.fault_file)
     }
 
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {

@@ -113,7 +113,8 @@ fn tables(nodes: &ClusterNodes) -> String {
             &contact,
         ]);
     }
-    let mut storage = Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING"]);
+    let mut storage =
+        Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING", "LOCATION"]);
     for node in &nodes.storage {
         storage.row([
             &NodeName::storage(node.address.node),
@@ -123,12 +124,13 @@ fn tables(nodes: &ClusterNodes) -> String {
             &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
             &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
             &or_unknown(node.load.map(|load| load.pending_copies)),
+            &node.location,
         ]);
     }
     format!("{metadata}\n{storage}")
 }
 
-fn role(node: &MetadataNodeInfo) -> &'static str {
+pub fn role(node: &MetadataNodeInfo) -> &'static str {
     match (node.leads, node.votes) {
         (true, _) => "leader",
         (false, true) => "follower",
@@ -136,7 +138,7 @@ fn role(node: &MetadataNodeInfo) -> &'static str {
     }
 }
 
-fn state(node: &StorageNodeInfo) -> String {
+pub fn state(node: &StorageNodeInfo) -> String {
     let read_only = if node.load.is_some_and(|load| load.refuses_chunks) { ", read-only" } else { "" };
     let slow = if node.unreachable.is_some() {
         ", unreachable"
@@ -176,6 +178,7 @@ pub mod tests {
     /// Returns a storage node that has not sent a heartbeat to the leader yet.
     pub fn storage_node(node: u64) -> StorageNodeInfo {
         StorageNodeInfo {
+            location: Default::default(),
             address: address(node),
             incarnation: Incarnation(4),
             store: StoreId(1),
@@ -209,7 +212,7 @@ pub mod tests {
             "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT\n\
              metadata-1  127.0.0.1:7102  leader       1          ?  -\n\
              metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago\n\n\
-             STORAGE    ADDRESS         STATE             INCARNATION   USED   FREE  PENDING\n\
+             STORAGE    ADDRESS         STATE             INCARNATION   USED   FREE  PENDING  LOCATION\n\
              storage-2  127.0.0.1:7102  unknown                     4      ?      ?        ?\n\
              storage-3  127.0.0.1:7102  alive, read-only            4  5 MiB  1 GiB        3\n"
         );

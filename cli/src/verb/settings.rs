@@ -6,7 +6,9 @@ use crate::failure::Failure;
 use crate::output::{note, show};
 use crate::runtime::run_with_client;
 use clap::{Args, Subcommand};
-use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingChange, SettingUnit, write_quorum};
+use dfs_core::settings::{
+    CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingChange, SettingKey, SettingUnit, write_quorum,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -56,6 +58,9 @@ enum SettingsVerb {
         /// Print errors only
         #[arg(short, long)]
         quiet: bool,
+        /// Accept more copies than there are zones
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         cluster: ClusterArgs,
     },
@@ -71,11 +76,16 @@ impl SettingsArgs {
                     show(json, || settings_json(&settings), || screen(&settings))
                 },
             ),
-            SettingsVerb::Set { changes, quiet, cluster } => {
+            SettingsVerb::Set { changes, quiet, force, cluster } => {
                 check_unique(&changes)?;
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
+                        if let Some(copies) =
+                            changes.iter().find(|change| change.key == SettingKey::Replication && !force)
+                        {
+                            super::replication::check_zones(client, copies.value).await?;
+                        }
                         let settings = client.change_settings(changes.clone()).await?;
                         for SettingChange { key, .. } in changes.iter().filter(|_| !quiet) {
                             note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));

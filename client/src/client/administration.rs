@@ -3,13 +3,19 @@
 use super::{Client, ClusterNodes};
 use crate::error::{ClientError, Subject};
 use dfs_core::id::NodeId;
+use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::meta::ReceiptRecord;
+use dfs_core::name::FileName;
+use dfs_core::repair::ChunkExplanation;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus, ClusterSummary,
-    CountCopies, FileAtRisk, ListNodes, NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup,
-    RemoveMetadataNode, SetNodeMode, ShowSettings,
+    CountCopies, Event, ExplainChunks, FileAtRisk, FileTarget, FindReceipts, ListEvents, ListNodes, NodeHealthHistory,
+    NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, Replication, SetNodeMode,
+    SetReplication, ShowReplication, ShowSettings,
 };
+use futures_util::{TryStreamExt, stream};
 
 impl Client {
     /// Returns all metadata nodes and storage nodes of the cluster.
@@ -92,7 +98,7 @@ impl Client {
     }
 
     /// Counts the live copies of all chunks, or the copies that the chunks on the node `without` have elsewhere. Reads only
-    /// metadata. Calls `at_risk` for files that lack copies, more than once for large or composed ones.
+    /// metadata. Calls `at_risk` for files that lack copies or are misplaced, more than once for large or composed ones.
     pub async fn count_copies(
         &self,
         without: Option<NodeId>,
@@ -108,5 +114,67 @@ impl Client {
                 return Ok(totals);
             }
         }
+    }
+
+    /// Returns the number of copies of a file, or of new files below a directory.
+    pub async fn replication(&self, name: FileName) -> Result<Replication, ClientError> {
+        self.0.leader.ask(&ShowReplication { name: name.clone() }, Subject::File(&FileTarget::Name(name))).await
+    }
+
+    /// Changes the number of copies of a file, or of new files below a directory. With `None` it is inherited. Does not wait until
+    /// copies are made or deleted.
+    ///
+    /// # Errors
+    /// Nothing has the name, or the cluster has fewer storage nodes than copies.
+    pub async fn set_replication(&self, name: FileName, copies: Option<u8>) -> Result<Replication, ClientError> {
+        let (request, first_tried) = self.new_request().await?;
+        let (target, now) = (FileTarget::Name(name.clone()), self.0.world.wall_clock.now());
+        self.0.leader.ask(&SetReplication { request, first_tried, name, copies, now }, Subject::File(&target)).await
+    }
+
+    /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.
+    pub async fn inherit_replication(&self, directory: &FileName, done: impl Fn()) -> Result<(), ClientError> {
+        let files = stream::try_unfold(self.list(format!("{directory}/")), async |mut listing| {
+            Ok(listing.next().await?.map(|file| (file.name, listing)))
+        });
+        let inherit = async |name| match self.set_replication(name, None).await {
+            Err(ClientError::NotFound { .. }) => Ok(()),
+            changed => changed.map(|_| done()),
+        };
+        files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await
+    }
+
+    /// Returns the events from the number `first` on with their numbers, oldest first.
+    pub async fn events(&self, mut first: u64) -> Result<Vec<(u64, Event)>, ClientError> {
+        let mut events = Vec::new();
+        loop {
+            let page = self.0.leader.ask(&ListEvents { first }, Subject::Cluster).await?;
+            let Some((last, _)) = page.last() else { return Ok(events) };
+            first = last.saturating_add(1);
+            events.extend(page);
+        }
+    }
+
+    /// Returns up to `limit` receipts of repair, newest first.
+    pub async fn receipts(&self, filter: ReceiptFilter, limit: usize) -> Result<Vec<ReceiptRecord>, ClientError> {
+        let (mut receipts, mut next) = (Vec::new(), Some(u64::MAX));
+        while let Some(before) = next.filter(|_| receipts.len() < limit) {
+            let found = self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
+            receipts.extend(found.receipts);
+            next = found.before;
+        }
+        receipts.truncate(limit);
+        Ok(receipts)
+    }
+
+    /// Explains the chunk in these ranges that is in the worst state. Returns `None` if they have no chunks.
+    pub async fn explain(&self, mut ranges: Vec<ExplainChunks>) -> Result<Option<ChunkExplanation>, ClientError> {
+        let mut worst = None;
+        while let Some(range) = ranges.pop() {
+            let page = self.0.leader.ask(&range, Subject::Cluster).await?;
+            worst = worst.into_iter().chain(page.worst).min_by_key(ChunkExplanation::rank);
+            ranges.extend(page.next.map(|first| ExplainChunks { first, ..range }));
+        }
+        Ok(worst)
     }
 }

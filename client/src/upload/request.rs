@@ -15,7 +15,7 @@ pub struct UploadRequest<'a> {
     pub size_hint: Option<u64>,
     /// Size of the chunks into which the file is split. The last chunk may be smaller.
     pub chunk_size: ChunkSize,
-    /// Number of copies of each chunk. `None` uses the `replication` setting of the cluster.
+    /// Number of copies of each chunk. `None` uses that of the directory, or of the cluster.
     pub replication: Option<u8>,
     /// The modification time and permissions of the new file, usually those of the source.
     pub attributes: FileAttributes,

@@ -120,9 +120,23 @@ fn live_nodes_are_candidates_and_unknown_ones_only_under_a_new_leader() {
     let full = StorageLoad { refuses_chunks: true, ..load(7) };
     tracker.record_heartbeat(NodeId(1), Incarnation(1), busy, false, seconds(3));
     tracker.record_heartbeat(NodeId(2), Incarnation(1), full, false, seconds(3));
-    let registered = || (1..=3).map(NodeId);
-    let alive = PlacementCandidate { node: NodeId(1), available_bytes: 7, writes: 4, fresh: true, slow: false };
-    let unknown = PlacementCandidate { node: NodeId(3), available_bytes: 0, writes: 0, fresh: false, slow: false };
+    let registered = || (1..=3).map(|node| (NodeId(node), Domains::default()));
+    let alive = PlacementCandidate {
+        domains: Default::default(),
+        node: NodeId(1),
+        available_bytes: 7,
+        writes: 4,
+        fresh: true,
+        slow: false,
+    };
+    let unknown = PlacementCandidate {
+        domains: Default::default(),
+        node: NodeId(3),
+        available_bytes: 0,
+        writes: 0,
+        fresh: false,
+        slow: false,
+    };
     assert_eq!(tracker.candidates(registered(), seconds(5)), [alive, unknown]);
     assert_eq!(tracker.candidates(registered(), seconds(11)), [alive]);
     assert_eq!(tracker.candidates(registered(), seconds(14)), []);
@@ -134,7 +148,11 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
     (1..=3).for_each(|node| heartbeat(&mut tracker, node, 1, 3));
     let times = PeerTimes { copy_ms: 300, round_trip_ms: 1 };
     let slow = |tracker: &HealthTracker| -> Vec<bool> {
-        tracker.candidates([NodeId(1), NodeId(3)], seconds(4)).iter().map(|candidate| candidate.slow).collect()
+        tracker
+            .candidates([NodeId(1), NodeId(3)].map(|node| (node, Domains::default())), seconds(4))
+            .iter()
+            .map(|candidate| candidate.slow)
+            .collect()
     };
     for reporter in [1, 2] {
         assert_eq!(slow(&tracker), [false, false]);
@@ -191,7 +209,7 @@ fn a_leaving_node_gets_no_work_and_is_dead_only_after_the_window() {
     tracker.record_heartbeat(NODE, Incarnation(1), load(1), true, seconds(40));
     assert_eq!(health(&tracker, [40]), [Health::Alive], "an earlier incarnation does not count");
     tracker.record_heartbeat(NODE, Incarnation(2), load(1), true, seconds(40));
-    assert_eq!(tracker.candidates([NODE], seconds(40)), []);
+    assert_eq!(tracker.candidates([NODE].map(|node| (node, Domains::default())), seconds(40)), []);
     assert_eq!(health(&tracker, [40, 69, 70]), [Health::Suspect, Health::Suspect, Health::Dead]);
     let changes = tracker.update([NODE], seconds(41), ClusterTime(1));
     assert_eq!(changes[0].1.cause, HealthCause::Leaving);

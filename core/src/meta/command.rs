@@ -8,12 +8,13 @@ use super::group::PlacedNode;
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
 use super::{
-    directory, extent, membership, receipt, reclaim, removal, rename, report, request, resume, small_file, surplus,
-    upload,
+    directory, event, extent, membership, receipt, reclaim, removal, rename, replication, report, request, resume,
+    small_file, surplus, upload,
 };
 use crate::checksum::Digest;
 use crate::id::{BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, StoreId, UploadNonce};
 use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
+use crate::location::Location;
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
@@ -22,8 +23,9 @@ use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::{DroppedCopies, InventoryRecord, LateReport, Receipt};
 use crate::wire::metadata::{
-    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, FileInfo,
-    FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, ResumeUpload, SetNodeMode,
+    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, Event,
+    FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, Replication, ResumeUpload, SetNodeMode,
+    SetReplication,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -106,6 +108,8 @@ commands! {
     ReserveIds     => ReservedIds,     small_file::reserve;
     StoreSmallFile => FileInfo,        small_file::store;
     SetNodeMode    => (),              membership::set_mode;
+    SetReplication => Replication,     replication::set;
+    RecordEvents   => (),              event::record;
 }
 
 /// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
@@ -125,6 +129,13 @@ pub struct Initialise {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick;
 
+/// Adds to the log of decisions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordEvents {
+    /// The events, oldest first.
+    pub events: Vec<Event>,
+}
+
 /// Registers a start of a storage node's process. Returns the number of this start (incarnation). Repeating the command
 /// with the same boot id returns the same number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,6 +148,8 @@ pub struct RegisterNode {
     pub store: StoreId,
     /// The address at which others reach the node.
     pub address: SocketAddr,
+    /// Where the node is.
+    pub location: Location,
 }
 
 /// Opens an upload of a new file version.
@@ -335,6 +348,7 @@ impl Command {
             Command::MakeDirectory(request) => (request.request, request.first_tried),
             Command::RemoveDirectory(request) => (request.request, request.first_tried),
             Command::CopyFile(request) => (request.request, request.first_tried),
+            Command::SetReplication(request) => (request.request, request.first_tried),
             Command::SetNodeMode(request) => (request.request, request.first_tried),
             _ => return self.run(tx),
         };
@@ -391,6 +405,10 @@ impl fmt::Display for Command {
             Command::SetNodeMode(SetNodeMode { request, node, mode, .. }) => {
                 write!(f, "set node {node} to {mode} (request {request})")
             }
+            Command::SetReplication(SetReplication { request, name, copies, .. }) => {
+                write!(f, "set the copies of {:?} to {copies:?} (request {request})", name.as_str())
+            }
+            Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::ResumeUpload(request) => {
                 write!(f, "resume {:?} (nonce {})", request.name.as_str(), request.nonce)
             }

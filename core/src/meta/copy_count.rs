@@ -6,6 +6,7 @@ use super::view::StateReader;
 use super::{extent, group_facts, key, scan_groups, tree};
 use crate::id::{FileId, NodeId};
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
+use crate::location::{Domains, can_improve};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::repair::{FileStatus, GroupFacts, GroupScan, ScanRange};
@@ -23,7 +24,7 @@ const CURSOR_BYTES_MAX: usize = 64;
 pub fn count_copies(
     view: &dyn StateReader,
     request: CountCopies,
-    live: &BTreeMap<NodeId, NodeMode>,
+    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
 ) -> Result<CountedCopies, MetadataError> {
     let CountCopies { without, after } = request;
     if after.as_ref().is_some_and(|cursor| cursor.0.len() > CURSOR_BYTES_MAX) {
@@ -38,14 +39,14 @@ pub fn count_copies(
     for content in groups.chunk_by(|a, b| a.file == b.file) {
         let totals = count(content, without, live);
         page.totals += totals;
-        if totals.under_replicated > 0 {
+        if totals.under_replicated > 0 || totals.misplaced > 0 {
             page.files.extend(names(view, content[0].file)?.into_iter().map(|name| FileAtRisk { name, totals }));
         }
     }
     Ok(page)
 }
 
-fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId, NodeMode>) -> ChunkTotals {
+fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId, (NodeMode, Domains)>) -> ChunkTotals {
     let mut totals = ChunkTotals::default();
     for (group, chunk) in groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk))) {
         let holders = || chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
@@ -53,11 +54,17 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
             continue;
         }
         let others = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
-        let copies = others().filter(|mode| without.is_none() || mode.stays()).count();
+        let copies = others().filter(|(mode, _)| without.is_none() || mode.stays()).count();
         let under_replicated = u64::from(copies < usize::from(group.replication));
         let under_replicated_bytes = under_replicated * u64::from(chunk.length);
+        let domains: Vec<Domains> = others().filter(|(mode, _)| mode.stays()).map(|(_, domains)| *domains).collect();
+        let free = live.iter().filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
+        let is_misplaced =
+            without.is_none() && under_replicated == 0 && can_improve(&domains, free.map(|(_, (_, domains))| *domains));
         totals += ChunkTotals {
             chunks: 1,
+            copies: copies as u64,
+            misplaced: is_misplaced.into(),
             under_replicated,
             under_replicated_bytes,
             unavailable: u64::from(others().next().is_none()),

@@ -32,7 +32,7 @@ use std::ops::Bound;
 const USES_PAGE: usize = 64;
 
 /// Returns the extents of a file version, in file order. Returns an error if there are not as many as recorded.
-fn extents(
+pub(super) fn extents(
     view: &dyn StateReader,
     file: FileId,
     record: &FileRecord,

@@ -174,6 +174,13 @@ impl GroupRecord {
         self.closed
     }
 
+    /// Lets no copy count as verified. Returns true if one did.
+    pub fn doubt_all(&mut self) -> bool {
+        let were_verified = self.holders.iter().any(|holder| !holder.verified.is_empty());
+        self.holders.iter_mut().for_each(|holder| holder.verified = ChunkMask::EMPTY);
+        were_verified
+    }
+
     /// Removes the record of a node's copy of a chunk. Returns false if there was no such record.
     pub fn remove_copy(&mut self, slot: u32, node: NodeId) -> bool {
         let mask = ChunkMask::of(slot);

@@ -8,8 +8,10 @@ use super::record::{FileRecord, FileState, damaged, read};
 use super::removal::RemovalGrace;
 use super::view::StateReader;
 use super::{key, time};
-use crate::id::{ChunkId, FileId};
+use crate::id::{ChunkId, ChunkIndex, FileId, GroupIndex};
+use crate::limit::COUNTED_GROUPS_MAX;
 use crate::repair::{ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId};
+use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.
 pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<GroupFacts>, StateError> {
@@ -41,6 +43,21 @@ pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<Gro
         facts.push(GroupFacts { file: *file, group: *index, replication: record.replication, purpose, chunks });
     }
     Ok(facts)
+}
+
+/// Reads the first [`COUNTED_GROUPS_MAX`] groups of a range of chunks, without other chunks. Also returns where to continue.
+pub fn chunk_facts(
+    view: &dyn StateReader,
+    range: &ExplainChunks,
+) -> Result<(Vec<GroupFacts>, Option<ChunkIndex>), StateError> {
+    let mut indexes = (range.first.group().0..=range.last.group().0).map(GroupIndex);
+    let places: Vec<GroupId> = indexes.by_ref().take(COUNTED_GROUPS_MAX).map(|index| (range.content, index)).collect();
+    let mut groups = group_facts(view, &places)?;
+    for group in &mut groups {
+        group.chunks.retain(|chunk| (range.first..=range.last).contains(&chunk.chunk.index));
+    }
+    let next = indexes.next().filter(|_| groups.len() == places.len());
+    Ok((groups, next.map(|index| index.chunk(0))))
 }
 
 /// Returns the status of a file version for repair.

@@ -34,7 +34,7 @@ fn need(group: &GroupRecord, replication: u8) -> Option<RecordedNeed> {
         if copies < usize::from(replication) {
             return Some(RecordedNeed::Copies);
         }
-        if checked > 0 && checked < copies {
+        if checked > 0 && checked < copies || copies > usize::from(replication) {
             need = Some(RecordedNeed::Checks);
         }
     }

@@ -10,6 +10,7 @@ use crate::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce}
 use crate::repair::RecordedNeed;
 use crate::time::ClusterTime;
 use crate::token::TokenSecret;
+use crate::wire::metadata::Event;
 
 pub use super::group::{GroupRecord, NodeCopies, PlacedNode, Placement};
 pub use super::record::{
@@ -64,6 +65,8 @@ pub enum StateRecord {
     Removed(String, FileId),
     /// Content that no file uses any more, and its number in the list.
     Freed(u64, FreedContent),
+    /// An event, by its number.
+    Event(u64, Event),
 }
 
 /// Decodes one key and its value. Returns `None` if they belong to the Raft engine.
@@ -130,6 +133,7 @@ pub fn record(own: &[u8], value: &[u8]) -> Result<Option<StateRecord>, DamagedRe
             StateRecord::Removed(name.to_owned(), file)
         }
         key::FREED => StateRecord::Freed(key::parse_freed(own).ok_or_else(|| foreign(own))?, read(own, value)?),
+        key::EVENT => StateRecord::Event(number(own, rest)?, read(own, value)?),
         key::RECEIPT => StateRecord::Receipt(key::parse_receipt(own).ok_or_else(|| foreign(own))?, read(own, value)?),
         _ => return Err(foreign(own)),
     }))

@@ -15,7 +15,7 @@ use super::generation::StoreGenerations;
 use super::group::GroupRecord;
 use super::group_index::groups_in_store;
 use super::record::{ClusterRecord, Counters, FileRecord, FileState, read};
-use super::surplus::{OtherCopies, is_complete};
+use super::surplus::{is_complete, verified_elsewhere};
 use super::view::StateReader;
 use super::{counters, key, node};
 use crate::id::{ChunkId, FileId, GroupIndex, NodeId};
@@ -29,7 +29,7 @@ use std::collections::BTreeSet;
 enum Verdict {
     /// A file uses the chunk, or may still do so.
     Keep,
-    /// Read the chunk back and report it, so that it counts, or so that surplus copies can be found.
+    /// Read the chunk back and report it, so that it counts.
     ReadBack,
     /// There are enough other copies.
     Surplus,
@@ -131,13 +131,13 @@ impl Search<'_> {
         }
         let own = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
         let own = own.map(|holder| self.generations.verified(self.view, holder)).transpose()?.flatten();
-        let others = OtherCopies::count(self.view, &mut self.generations, (group, slot), self.owner, self.alive)?;
+        let others = verified_elsewhere(self.view, &mut self.generations, (group, slot), self.owner, self.alive)?;
         let replication = u32::from(record.replication);
         Ok(match own {
-            _ if others.verified >= replication => Verdict::Surplus,
+            // The balancer chooses among the counted copies, because it knows the failure domains.
+            Some(_) if self.alive.contains(&self.owner) => Verdict::Keep,
+            _ if others >= replication => Verdict::Surplus,
             None => Verdict::ReadBack,
-            // When one copy is verified, repair verifies the others.
-            Some(verified) if others.counted >= replication && !verified.has(slot) => Verdict::ReadBack,
             Some(_) => Verdict::Keep,
         })
     }

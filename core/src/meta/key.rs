@@ -29,6 +29,7 @@ pub const UNUSED: u8 = 0x24;
 pub const REMOVED: u8 = 0x25;
 pub const FREED: u8 = 0x26;
 pub const REPAIR_NEED: u8 = 0x27;
+pub const EVENT: u8 = 0x28;
 
 /// The Raft engine uses the keys that start with this byte or a higher one.
 pub const ADAPTOR: u8 = 0xF0;
@@ -194,6 +195,11 @@ pub fn parse_repair_need(key: &[u8]) -> Option<(RecordedNeed, FileId, GroupIndex
     let need = [RecordedNeed::Copies, RecordedNeed::Checks].into_iter().find(|need| repair_needs(*need) == *start)?;
     let (file, group) = take_place(rest)?;
     Some((need, file, group))
+}
+
+/// Returns the key of an event.
+pub fn event(number: u64) -> Vec<u8> {
+    numbered(EVENT, number)
 }
 
 /// Returns the key of a receipt, the recorded result of a repair order.

@@ -5,6 +5,7 @@ use super::record::{ClusterRecord, NodeRecord};
 use super::transaction::Transaction;
 use super::{Initialise, RegisterNode, all_nodes, key};
 use crate::id::Incarnation;
+use crate::location::Location;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
 use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
@@ -42,7 +43,10 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
 /// Registers a process start of a storage node. If the node has another store (data directory) than before, its
 /// generation increases, so that all copies on the old store stop counting without any change to their records.
 pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
-    let RegisterNode { node, boot, store, address } = *command;
+    let RegisterNode { node, boot, store, address, location } = command.clone();
+    if !location.names().into_iter().all(Location::is_name) {
+        return Err(Refusal::Malformed.into());
+    }
     let known = tx.node(node)?;
     if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed && known.store == store) {
         return Err(Refusal::NodeRemoved.into());
@@ -63,7 +67,7 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     tx.counters.storage_nodes += u64::from(mode.is_none());
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
-    tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode });
+    tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
     Ok(incarnation)
 }
 

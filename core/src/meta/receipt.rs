@@ -17,6 +17,7 @@ use crate::id::NodeId;
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::refusal::Refusal;
 use crate::wire::membership::{CopyOrder, CopyReason, OrderOutcome, Receipt};
+use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 
 /// Records the results of repair orders that a storage node has executed.
 pub fn record(tx: &mut Transaction<'_>, command: &RecordReceipts) -> Result<(), MetadataError> {
@@ -171,4 +172,21 @@ pub fn receipts(
         Ok(ReceiptRecord::from_bytes(key, value).map(|record| (number, record))?)
     };
     pairs.iter().map(read).collect()
+}
+
+/// Searches [`REPAIR_PAGE_MAX`] receipts.
+pub fn find_receipts(view: &dyn StateReader, request: &FindReceipts) -> Result<FoundReceipts, StateError> {
+    let next = super::counters(view)?.next_receipt;
+    let (oldest, end) = (next.saturating_sub(RECEIPTS_KEPT_MAX), next.min(request.before));
+    let first = end.saturating_sub(REPAIR_PAGE_MAX as u64);
+    let fits = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
+        (ReceiptFilter::Chunk(file, index), _) => (receipt.chunk.blob.file, receipt.chunk.index) == (file, index),
+        (ReceiptFilter::Node(node), CopyChange::Made { target, replaced, .. }) => {
+            [receipt.source, *target].contains(&node) || *replaced == Some(node)
+        }
+        (ReceiptFilter::Node(node), _) => receipt.source == node,
+    };
+    let page = receipts(view, first.checked_sub(1), REPAIR_PAGE_MAX)?.into_iter().rev();
+    let receipts = page.filter(|(number, _)| *number < end).map(|(_, receipt)| receipt).filter(fits).collect();
+    Ok(FoundReceipts { receipts, before: (first > oldest).then_some(first) })
 }

@@ -15,6 +15,7 @@ use crate::id::{
     StoreId, UploadNonce,
 };
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
+use crate::location::Location;
 use crate::name::FileName;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
@@ -22,14 +23,14 @@ use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::CopyReason;
-use crate::wire::metadata::{FileAttributes, FileInfo, NodeMode, RemovalReason, Splice};
+use crate::wire::metadata::{Event, FileAttributes, FileInfo, NodeMode, RemovalReason, Splice};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The version byte of every record that this build writes.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 
 /// A record that can be stored at a key of the metadata state.
 pub trait Record: Serialize + DeserializeOwned {
@@ -114,6 +115,8 @@ pub struct DirectoryRecord {
     pub entries: u64,
     /// The attributes of a directory that a user has created. It stays when it has no entries; others are then deleted.
     pub kept: Option<FileAttributes>,
+    /// The number of copies of new files below the directory; absent for that of its parent.
+    pub replication: Option<u8>,
 }
 
 /// The record of one version of a file.
@@ -123,8 +126,10 @@ pub struct FileRecord {
     pub random: u64,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies that each chunk should have.
+    /// The number of copies that each chunk of this version should have. Other files that use the chunks can raise it.
     pub replication: u8,
+    /// The number of copies that was asked for this file.
+    pub asked_replication: u8,
     /// The attributes of the source file.
     pub attributes: FileAttributes,
     /// Where the bytes of the file version are.
@@ -320,7 +325,7 @@ impl FileRecord {
             name,
             size,
             chunk_size: self.chunk_size,
-            replication: self.replication,
+            replication: self.asked_replication,
             attributes: self.attributes,
             extents: match self.content {
                 FileContent::Whole => 0,
@@ -393,6 +398,8 @@ pub struct NodeRecord {
     pub drops: u32,
     /// What an operator has decided about the node. A removed node keeps its record, so that its generation never repeats.
     pub mode: NodeMode,
+    /// Where the node is.
+    pub location: Location,
 }
 
 /// The result of an administrative request, which is kept for retries.
@@ -453,6 +460,7 @@ records! {
     DirectoryId: "directory entry";
     FileId: "file entry";
     DirectoryRecord: "directory";
+    Event: "event";
     FreedContent: "freed content";
     NodeRecord: "node";
     ReceiptRecord: "receipt";

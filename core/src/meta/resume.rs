@@ -11,7 +11,7 @@ use super::group::GroupRecord;
 use super::record::{FileRecord, FileState, NameClaim, OpenFile, damaged, read, read_referred};
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{Allocation, cluster, counters, key, upload, version};
+use super::{Allocation, cluster, counters, key, replication, upload, version};
 use crate::id::{FileId, GroupIndex};
 use crate::limit::{LOCATE_PAGE_MAX, OPEN_UPLOADS_PER_NAME_MAX, RESUME_CANDIDATES_MAX};
 use crate::name::FileName;
@@ -112,7 +112,7 @@ fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch,
         return Ok(UploadMatch::Ours(file, record, open));
     }
     let nodes = counters(view)?.storage_nodes;
-    let replication = upload::copies_wanted(request.replication, &settings, nodes)?;
+    let replication = replication::of_new_file(view, &request.name, request.replication, &settings, nodes)?;
     let claim = version::claim(view, &request.name, request.replace)?;
     let mut newest = None;
     for file in open_uploads(view, &request.name)?.into_iter().take(RESUME_CANDIDATES_MAX) {

@@ -19,7 +19,7 @@ use super::group::{GroupRecord, PlacedNode};
 use super::record::{FileContent, FileRecord, FileState, NameClaim};
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
-use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, upload, version};
+use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload, version};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
 use crate::limit::{RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
 use crate::refusal::Refusal;
@@ -106,7 +106,8 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
         Replace::Seen | Replace::Append | Replace::Splice(_) => return Err(Refusal::Malformed.into()),
     };
     let settings = tx.cluster()?.settings;
-    let replication = upload::copies_wanted(create.replication, &settings, tx.counters.storage_nodes)?;
+    let replication =
+        replication::of_new_file(&tx.state, &create.name, create.replication, &settings, tx.counters.storage_nodes)?;
     if let Some(chunk) = chunk {
         let group = group(tx, nodes, replication, (chunk, create.chunk_size))?;
         tx.put_group(blob.file, CHUNK.group(), &group, replication)?;
@@ -117,6 +118,7 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
         random: blob.random,
         chunk_size: create.chunk_size,
         replication,
+        asked_replication: replication,
         attributes: create.attributes,
         content: FileContent::Whole,
         state: FileState::Abandoned,

@@ -5,6 +5,7 @@ use super::record::NodeRecord;
 use super::view::{StateOverlay, StateReader};
 use super::{all_nodes, key, token_secret};
 use crate::id::{NodeId, StoreId};
+use crate::location::Domains;
 use crate::token::{StoreKey, TokenSecret};
 use crate::wire::metadata::NodeMode;
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageNodes {
     records: BTreeMap<NodeId, NodeRecord>,
+    domains: BTreeMap<NodeId, Domains>,
     secret: Option<TokenSecret>,
 }
 
@@ -22,8 +24,10 @@ impl StorageNodes {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
-        let records = all_nodes(view)?.into_iter().map(|record| (record.node, record)).collect();
-        Ok(StorageNodes { records, secret: token_secret(view)? })
+        let nodes = all_nodes(view)?;
+        let domains = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let records = nodes.into_iter().map(|record| (record.node, record)).collect();
+        Ok(StorageNodes { records, domains, secret: token_secret(view)? })
     }
 
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
@@ -43,6 +47,17 @@ impl StorageNodes {
     /// Returns the records of all storage nodes that are not removed, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &NodeRecord> {
         self.records.values().filter(|record| record.mode != NodeMode::Removed)
+    }
+
+    /// Returns the failure domains of a storage node.
+    #[must_use]
+    pub fn domains(&self, node: NodeId) -> Domains {
+        self.domains.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Returns the nodes that stay in the cluster, with their failure domains.
+    pub fn staying(&self) -> impl Iterator<Item = (NodeId, Domains)> {
+        self.iter().filter(|record| record.mode.stays()).map(|record| (record.node, self.domains(record.node)))
     }
 
     /// Returns the key with which metadata leaders sign what clients bring back to them, or `None` if the cluster is not

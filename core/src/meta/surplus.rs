@@ -1,6 +1,7 @@
 //! Lets storage nodes delete copies of chunks that have enough others.
 //!
-//! A surplus copy arises when a storage node returns after its copies were replaced. The node asks before it deletes such a
+//! A surplus copy arises when a copy moves, a file needs fewer copies, or a node returns after its copies were replaced.
+//! The node asks before it deletes such a
 //! copy. The log entry that permits this first removes the copy from the records, and only if enough other copies were
 //! read back by nodes that are alive. So there is no moment at which a recorded copy is being deleted.
 //!
@@ -20,34 +21,22 @@ use crate::refusal::Refusal;
 use crate::wire::membership::{DroppedCopies, InventoryRecord};
 use std::collections::BTreeSet;
 
-/// The counted copies of a chunk on other storage nodes than a certain one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OtherCopies {
-    /// Number of these copies.
-    pub counted: u32,
-    /// Number of these copies that are on live nodes and were read back since the start of their node.
-    pub verified: u32,
-}
-
-impl OtherCopies {
-    /// Counts the copies of the chunk at position `slot` of a group, except the one on `node`. `alive` contains the nodes
-    /// that are alive.
-    pub fn count(
-        view: &dyn StateReader,
-        generations: &mut StoreGenerations,
-        (group, slot): (&GroupRecord, u32),
-        node: NodeId,
-        alive: &BTreeSet<NodeId>,
-    ) -> Result<OtherCopies, StateError> {
-        let mut copies = OtherCopies::default();
-        for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
-            if let Some(verified) = generations.verified(view, holder)? {
-                copies.counted += 1;
-                copies.verified += u32::from(verified.has(slot) && alive.contains(&holder.node));
-            }
+/// Counts the copies of the chunk at position `slot` of a group that other nodes than `node` have read back since their start.
+/// Only the nodes in `alive` count.
+pub fn verified_elsewhere(
+    view: &dyn StateReader,
+    generations: &mut StoreGenerations,
+    (group, slot): (&GroupRecord, u32),
+    node: NodeId,
+    alive: &BTreeSet<NodeId>,
+) -> Result<u32, StateError> {
+    let mut copies = 0;
+    for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
+        if let Some(verified) = generations.verified(view, holder)? {
+            copies += u32::from(verified.has(slot) && alive.contains(&holder.node));
         }
-        Ok(copies)
     }
+    Ok(copies)
 }
 
 /// Removes surplus copies on a storage node from the records, so that the node can delete them.
@@ -88,8 +77,8 @@ fn drop_copy(
     if group.placement_of(slot).is_none_or(|placement| placement.epoch != record.epoch) {
         return Ok(false);
     }
-    let others = OtherCopies::count(&tx.state, generations, (&group, slot), node, alive)?;
-    if others.verified < u32::from(file.replication) {
+    let others = verified_elsewhere(&tx.state, generations, (&group, slot), node, alive)?;
+    if others < u32::from(file.replication) {
         return Ok(false);
     }
     group.drop_copy(slot, node);

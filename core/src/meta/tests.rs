@@ -149,7 +149,13 @@ impl Machine {
 
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
-        self.apply(RegisterNode { node: NodeId(node), boot: BootId(boot), store: StoreId(store), address })
+        self.apply(RegisterNode {
+            location: Default::default(),
+            node: NodeId(node),
+            boot: BootId(boot),
+            store: StoreId(store),
+            address,
+        })
     }
 
     pub fn create(&mut self, request: CreateFile, nodes: &[u64]) -> Result<CreatedUpload, Refusal> {

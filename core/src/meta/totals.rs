@@ -57,6 +57,8 @@ pub struct Counters {
     pub losses: u64,
     /// Ids of file versions that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
+    /// The number of the next event.
+    pub next_event: u64,
 }
 
 /// File ids that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -108,6 +110,7 @@ impl Default for Counters {
             freed_bytes: 0,
             losses: 0,
             reserved: Vec::new(),
+            next_event: 0,
         }
     }
 }

@@ -57,7 +57,7 @@ impl<'v> Transaction<'v> {
         group: &GroupRecord,
         replication: u8,
     ) -> Result<(), MetadataError> {
-        self.index_group((file, index), Some(group), replication)?;
+        self.index_group((file, index), Some(group), (replication, replication))?;
         self.put(key::group(file, index), group);
         Ok(())
     }
@@ -65,23 +65,24 @@ impl<'v> Transaction<'v> {
     /// Deletes the record and the index entries of a group of chunks. Groups must be deleted with this function only.
     /// `replication` is the number of copies that each chunk of the file should have.
     pub fn delete_group(&mut self, file: FileId, index: GroupIndex, replication: u8) -> Result<(), MetadataError> {
-        self.index_group((file, index), None, replication)?;
+        self.index_group((file, index), None, (replication, replication))?;
         self.delete(key::group(file, index));
         Ok(())
     }
 
     /// Replaces the index entries of a group with those of its new record.
-    fn index_group(
+    /// The pair has the replication of the group before and after the change.
+    pub fn index_group(
         &mut self,
         place: GroupId,
         group: Option<&GroupRecord>,
-        replication: u8,
+        (before, after): (u8, u8),
     ) -> Result<(), MetadataError> {
         let known = self.get::<GroupRecord>(&key::group(place.0, place.1))?;
-        let entries = |group: Option<&GroupRecord>| {
+        let entries = |group: Option<&GroupRecord>, replication| {
             group.map_or(Vec::new(), |group| group_index::entries(place, group, replication))
         };
-        let (old, new) = (entries(known.as_ref()), entries(group));
+        let (old, new) = (entries(known.as_ref(), before), entries(group, after));
         for entry in old.iter().filter(|entry| !new.contains(entry)) {
             self.delete(entry.clone());
         }

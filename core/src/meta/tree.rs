@@ -162,7 +162,8 @@ fn add_directory(
     let directory = tx.draw_directory();
     add_entry(tx, parent)?;
     tx.put(key::directory_entry(parent, component), &directory);
-    let record = DirectoryRecord { parent, component: component.to_owned(), longest, entries: 0, kept };
+    let record =
+        DirectoryRecord { parent, component: component.to_owned(), longest, entries: 0, kept, replication: None };
     tx.put(key::directory(directory), &record);
     Ok(directory)
 }

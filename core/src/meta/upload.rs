@@ -2,7 +2,6 @@
 //! command changes nothing.
 
 use super::error::{MetadataError, StateError};
-use super::extent;
 use super::generation::StoreGenerations;
 use super::group::{GroupRecord, PlacedNode};
 use super::record::{
@@ -11,8 +10,8 @@ use super::record::{
 use super::transaction::Transaction;
 use super::view::StateReader;
 use super::{Allocation, CreateUpload, CreatedUpload, PlaceGroup, key, removal, report, resume, tree, version};
+use super::{extent, replication};
 use crate::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
-use crate::limit::REPLICATION_MAX;
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
@@ -51,6 +50,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         random: *random,
         chunk_size: request.chunk_size,
         replication,
+        asked_replication: replication,
         attributes: request.attributes,
         content: FileContent::Whole,
         state: FileState::Open(open),
@@ -79,24 +79,9 @@ pub fn copies_of_upload(
         && matches!(request.replace, Replace::Append | Replace::Splice(_))
         && let Some(present) = tree::occupant(view, &request.name)?
     {
-        return Ok(read_referred::<FileRecord>(view, &key::file(present))?.replication);
+        return Ok(read_referred::<FileRecord>(view, &key::file(present))?.asked_replication);
     }
-    Ok(copies_wanted(request.replication, settings, storage_nodes)?)
-}
-
-/// Returns the number of copies that a client gets if it asks for this many, or for none. Fails if the client asked for
-/// more copies than there are storage nodes.
-pub fn copies_wanted(asked: Option<u8>, settings: &ClusterSettings, storage_nodes: u64) -> Result<u8, Refusal> {
-    match asked {
-        None => Ok(settings.replication),
-        Some(0) => Err(Refusal::Malformed),
-        // A file may have the default, although too few nodes have registered for it.
-        Some(asked) if asked == settings.replication => Ok(asked),
-        Some(asked) if asked > REPLICATION_MAX || u64::from(asked) > storage_nodes => {
-            Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(storage_nodes).unwrap_or(u32::MAX) })
-        }
-        Some(asked) => Ok(asked),
-    }
+    replication::of_new_file(view, &request.name, request.replication, settings, storage_nodes)
 }
 
 /// Returns the open upload with this nonce (random id), if there is one.
@@ -179,6 +164,12 @@ pub fn commit(tx: &mut Transaction<'_>, request: &CommitFile) -> Result<FileInfo
         tx.delete_group(request.file, GroupIndex(group), record.replication)?;
     }
     resume::close(tx, &open, request.file)?;
+    let record = match (open.claim, present) {
+        (NameClaim::Append | NameClaim::Splice(_), Some(target)) => {
+            replication::raise_to_file(tx, (request.file, record), request.size, target)?
+        }
+        _ => record,
+    };
     let (content, size) = match (open.claim, present) {
         (NameClaim::Append, Some(target)) => {
             return extent::append(tx, (request.file, record, open), request.size, target);

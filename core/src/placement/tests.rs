@@ -5,7 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const GIB: u64 = 1 << 30;
 
 fn candidate(node: u64, available_gib: u64) -> PlacementCandidate {
-    PlacementCandidate { node: NodeId(node), available_bytes: available_gib * GIB, writes: 0, fresh: true, slow: false }
+    PlacementCandidate {
+        domains: Default::default(),
+        node: NodeId(node),
+        available_bytes: available_gib * GIB,
+        writes: 0,
+        fresh: true,
+        slow: false,
+    }
 }
 
 /// Returns how often each node is chosen in `rounds` choices.
@@ -81,7 +88,7 @@ proptest! {
     ) {
         let candidates: Vec<_> = nodes
             .iter()
-            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate {
+            .map(|(node, (available_bytes, writes, fresh))| PlacementCandidate { domains: Default::default(),
                 node: NodeId(*node),
                 available_bytes: *available_bytes,
                 writes: *writes,

@@ -35,6 +35,7 @@ pub struct GroupNeeds {
     /// in the backlog, because a node with a copy may return.
     pub removed_without_copy: bool,
     /// True if some copies of repaired chunks were not read back and checked yet.
+    /// Also true if a chunk has surplus copies, which are deleted after such checks.
     pub unverified: bool,
 }
 
@@ -101,6 +102,7 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         let mut live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
         let touched = live.clone().any(|copy| copy.verified);
         assessment.unverified |= group.purpose == FileStatus::Visible && touched && live.any(|copy| !copy.verified);
+        assessment.unverified |= group.has_surplus(chunk, nodes);
     }
     assessment
 }
@@ -259,5 +261,17 @@ impl RepairBacklog {
             *waits.entry(why).or_default() += u64::from(chunks);
         }
         waits
+    }
+
+    /// Returns true if copies or checks wait for each other, so that there is no time for rebalancing.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2 || self.waits().into_keys().any(WaitReason::is_busy)
+    }
+
+    /// Returns when a group was first found to need repair, if it does.
+    #[must_use]
+    pub fn since(&self, place: GroupId) -> Option<Duration> {
+        self.groups.get(&place).map(|entry| entry.since)
     }
 }

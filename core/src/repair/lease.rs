@@ -89,6 +89,11 @@ impl OrderLeases {
         self.copies.len()
     }
 
+    /// Returns the chunks that are being copied.
+    pub fn copied_chunks(&self) -> impl Iterator<Item = ChunkId> {
+        self.copies.keys().map(|(chunk, _)| *chunk)
+    }
+
     /// Records that an earlier leader may have ordered copies.
     pub fn expect_unknown_copies(&mut self, now: Duration) {
         // A lease can begin late, when its node gets the order again.

@@ -167,8 +167,14 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
         plan.held_back.extend(why.map(|why| WaitingChunk { chunk: need.chunk.chunk, missing, why }));
     }
     if situation.listened {
-        for (group, _) in groups.iter().filter(|(group, _)| group.purpose == FileStatus::Visible) {
-            group.chunks.iter().for_each(|chunk| verify(chunk, situation, leases, &mut plan.orders));
+        for (group, _) in groups {
+            for chunk in &group.chunks {
+                // Repair checks each copy that it makes. So if one is checked, it has copied the chunk.
+                let was_copied = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(situation.nodes));
+                if was_copied && group.purpose == FileStatus::Visible || group.has_surplus(chunk, situation.nodes) {
+                    verify(chunk, situation, leases, &mut plan.orders);
+                }
+            }
         }
     }
     plan
@@ -246,22 +252,37 @@ fn next_copy(
         return Err(WaitReason::ClusterBusy);
     }
     let source = source(chunk, situation, leases)?;
-    let sender = situation.nodes.get(&source).ok_or(WaitReason::NoSource)?;
     let target = target(chunk, situation, leases)?;
-    let node = situation.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
     let (replaces, reason) = replaced(chunk, situation, leases);
     let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
+    order_copy(chunk, (source, target), (replaces, reason), situation, leases)
+}
+
+/// Returns the order for a copy and the node that sends it, and records it in `leases`.
+pub(super) fn order_copy(
+    chunk: &ChunkFacts,
+    (source, target): (NodeId, NodeId),
+    (replaces, reason): (Option<NodeId>, CopyReason),
+    situation: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+) -> Result<(NodeId, OrderTask), WaitReason> {
+    let sender = situation.nodes.get(&source).ok_or(WaitReason::NoSource)?;
+    let node = situation.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
     let copy = CopyOrder { target, incarnation: node.incarnation, drops: node.drops, replaces, reason };
     let (from, bytes) = ((source, sender.incarnation), u64::from(chunk.length));
     leases.grant_copy(chunk.chunk, chunk.epoch, from, &copy, bytes, situation.now);
-    let is_urgent = chunk.copies.iter().filter(|copy| copy.is_live(situation.nodes)).count() < 2;
+    let is_urgent = chunk.live(situation.nodes) < 2 && !reason.is_move();
     let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
     Ok((source, OrderTask::Copy { chunk, epoch, checksum, address: node.address, copy, is_urgent }))
 }
 
 /// Chooses the node that sends a copy: one that is alive and below its limit, preferably with a checked copy, then the
 /// least busy one. A node whose copy recently did not arrive is used only if there is no other.
-fn source(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> Result<NodeId, WaitReason> {
+pub(super) fn source(
+    chunk: &ChunkFacts,
+    situation: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Result<NodeId, WaitReason> {
     let able: Vec<&CopyFacts> = answering(chunk, situation, leases).collect();
     if able.is_empty() {
         return Err(WaitReason::NoSource);
@@ -278,7 +299,7 @@ fn source(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
 
 /// Returns true if a node with `copies` copies of `bytes` bytes in progress can get another one of `length` bytes. A
 /// single copy is always allowed, whatever its size.
-fn has_room(copies: usize, bytes: u64, length: u32) -> bool {
+pub(super) fn has_room(copies: usize, bytes: u64, length: u32) -> bool {
     let within = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
     copies == 0 || (copies < REPAIR_COPIES_PER_NODE_MAX && within)
 }
@@ -295,12 +316,17 @@ fn answering<'c>(
     })
 }
 
-/// Chooses the node that receives a copy, weighted by free space. The choice is pseudorandom and depends on the chunk,
+/// Chooses the node that receives a copy. It is in the best failure domain, even if the copy has to wait for it;
+/// only a chunk with a single copy does not wait. Nodes with more free space are more likely.
+/// The choice is pseudorandom and depends on the chunk,
 /// so that a new leader tends to choose the same node as the previous one.
 fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> Result<NodeId, WaitReason> {
     let holders = chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
     let excluded: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, situation.now)).collect();
-    let mut are_all_unfit = true;
+    let mut taken = chunk.domains(situation.nodes);
+    let coming = leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
+    taken.extend(coming.filter_map(|node| Some(situation.nodes.get(&node)?.domains)));
+    let (mut best, is_urgent) = (None, chunk.live(situation.nodes) < 2);
     let mut free = Vec::with_capacity(situation.nodes.len());
     for (node, facts, busy) in leases.with_workloads(situation.nodes) {
         let available_bytes = facts.available_bytes.saturating_sub(busy.taken_bytes);
@@ -309,13 +335,25 @@ fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
             && facts.mode.stays()
             && available_bytes >= u64::from(chunk.length)
             && !excluded.contains(&node);
-        are_all_unfit &= !is_fit;
-        if is_fit && has_room(busy.takes, busy.taken_bytes, chunk.length) {
+        let is_free = has_room(busy.takes, busy.taken_bytes, chunk.length);
+        let rank = (!facts.is_reachable, is_urgent && !is_free, facts.domains.overlap(&taken));
+        if is_fit && best.is_none_or(|best| rank < best) {
+            best = Some(rank);
+            free.clear();
+        }
+        if is_fit && best == Some(rank) && is_free {
             let writes = facts.writes.saturating_add(u32::try_from(busy.takes).unwrap_or(u32::MAX));
-            free.push(PlacementCandidate { node, available_bytes, writes, fresh: facts.is_reachable, slow: false });
+            free.push(PlacementCandidate {
+                node,
+                available_bytes,
+                writes,
+                fresh: true,
+                slow: false,
+                domains: facts.domains,
+            });
         }
     }
-    if are_all_unfit {
+    if best.is_none() {
         return Err(WaitReason::NoTarget);
     }
     let chosen = placement::choose(&free, 1, 0, &[], seed(chunk));
@@ -343,17 +381,13 @@ fn replaced(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLease
     }
 }
 
-/// Adds orders to read back and check the unchecked copies of a chunk, but only if repair has copied this chunk. This
-/// is so if a live copy is already checked, because repair checks each copy that it makes.
+/// Adds orders to read back and check the unchecked copies of a chunk.
 fn verify(
     chunk: &ChunkFacts,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,
     orders: &mut Vec<(NodeId, OrderTask)>,
 ) {
-    if !chunk.copies.iter().any(|copy| copy.verified && copy.is_live(situation.nodes)) {
-        return;
-    }
     let unverified = answering(chunk, situation, leases).filter(|copy| !copy.verified);
     let unverified = unverified.filter_map(|copy| Some((copy.node, situation.nodes.get(&copy.node)?.incarnation)));
     for (node, incarnation) in unverified.collect::<Vec<(NodeId, Incarnation)>>() {

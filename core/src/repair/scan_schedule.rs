@@ -34,6 +34,7 @@ pub enum RecordedNeed {
     /// A chunk has fewer recorded copies than it should have.
     Copies,
     /// Some copies of a chunk were read back and checked, but not all.
+    /// Or a chunk has more recorded copies than it needs.
     Checks,
 }
 

@@ -1,6 +1,7 @@
 //! Groups and nodes for the tests of the planner.
 
 mod backlog;
+mod balancer;
 mod lease;
 mod outbox;
 mod plan;
@@ -16,6 +17,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// A live node with much free space.
 fn alive() -> NodeFacts {
     NodeFacts {
+        chunk_bytes: 0,
+        domains: Default::default(),
         address: SocketAddr::from(([10, 0, 0, 1], 7000)),
         incarnation: Incarnation(1),
         generation: 0,

@@ -30,6 +30,12 @@ pub enum SettingKey {
     ScrubPeriodMs,
     /// The share of time for repair while clients are at work: [`ClusterSettings::repair_share`].
     RepairShare,
+    /// See [`ClusterSettings::rebalance_mib_per_s`].
+    RebalanceMibPerS,
+    /// See [`ClusterSettings::rebalance_min_mib`].
+    RebalanceMinMib,
+    /// See [`ClusterSettings::drain_after_errors`].
+    DrainAfterErrors,
 }
 
 /// The unit of a cluster setting.
@@ -157,6 +163,33 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "how much repair a storage node does while clients use it, in percent; 100 for no pauses",
     },
+    ClusterSetting {
+        key: SettingKey::RebalanceMibPerS,
+        name: "rebalance_mib_per_s",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1 << 20,
+        relation: None,
+        about: "MiB per second that the whole cluster moves to balance nodes and failure domains; 0 moves nothing",
+    },
+    ClusterSetting {
+        key: SettingKey::RebalanceMinMib,
+        name: "rebalance_min_mib",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1 << 30,
+        relation: None,
+        about: "two storage nodes count as balanced if fewer MiB than this would have to move",
+    },
+    ClusterSetting {
+        key: SettingKey::DrainAfterErrors,
+        name: "drain_after_errors",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1 << 30,
+        relation: None,
+        about: "damaged chunks and read errors within a day after which a storage node is drained; 0 for never",
+    },
 ];
 
 impl SettingKey {
@@ -221,6 +254,9 @@ impl ClusterSettings {
             SettingKey::DeleteGraceMs => self.delete_grace_ms,
             SettingKey::ScrubPeriodMs => self.scrub_period_ms,
             SettingKey::RepairShare => self.repair_share,
+            SettingKey::RebalanceMibPerS => self.rebalance_mib_per_s,
+            SettingKey::RebalanceMinMib => self.rebalance_min_mib,
+            SettingKey::DrainAfterErrors => self.drain_after_errors,
         }
     }
 
@@ -240,6 +276,9 @@ impl ClusterSettings {
             SettingKey::DeleteGraceMs => self.delete_grace_ms = value,
             SettingKey::ScrubPeriodMs => self.scrub_period_ms = value,
             SettingKey::RepairShare => self.repair_share = value,
+            SettingKey::RebalanceMibPerS => self.rebalance_mib_per_s = value,
+            SettingKey::RebalanceMinMib => self.rebalance_min_mib = value,
+            SettingKey::DrainAfterErrors => self.drain_after_errors = value,
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
 use crate::id::{BlobId, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::location::Location;
 use crate::settings::ClusterSettings;
 use crate::slowness::SlowPeer;
 use crate::time::ClusterTime;
@@ -29,6 +30,8 @@ pub struct Register {
     pub address: SocketAddr,
     /// The current load of the node.
     pub load: StorageLoad,
+    /// Where the node is.
+    pub location: Location,
 }
 
 /// The reply to the registration of a storage node.
@@ -135,6 +138,8 @@ pub struct HeartbeatReply {
     pub backup_age_max_ms: Option<u64>,
     /// The current settings of the cluster.
     pub settings: ClusterSettings,
+    /// Copies of which there are too many. The node asks with [`DropCopies`] before it deletes them.
+    pub surplus: Vec<InventoryRecord>,
 }
 
 /// A part of the metadata's list of freed content, which no file uses any more.
@@ -301,6 +306,18 @@ pub enum CopyReason {
     Found,
     /// A storage node with a copy of the chunk is draining.
     Drain,
+    /// The copies of the chunk share more failure domains than they have to.
+    Misplaced,
+    /// A node with a copy is fuller than the node that gets the new one.
+    Rebalance,
+}
+
+impl CopyReason {
+    /// Returns true if the chunk had all its copies, so that one is deleted afterwards.
+    #[must_use]
+    pub fn is_move(self) -> bool {
+        matches!(self, CopyReason::Misplaced | CopyReason::Rebalance)
+    }
 }
 
 impl OrderMark {

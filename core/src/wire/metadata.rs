@@ -7,19 +7,23 @@
 mod backup;
 mod cluster;
 mod directory;
+mod event;
 mod file;
 mod forward;
 mod listing;
 mod operation;
+mod replication;
 mod resume;
 mod upload;
 
 pub use backup::*;
 pub use cluster::*;
 pub use directory::*;
+pub use event::*;
 pub use file::*;
 pub use forward::*;
 pub use listing::*;
 pub use operation::*;
+pub use replication::*;
 pub use resume::*;
 pub use upload::*;

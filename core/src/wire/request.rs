@@ -56,6 +56,11 @@ crate::requests! {
         33 set_node_mode   SetNodeMode     => ()               [Admin, Metadata];
         34 count_copies    CountCopies     => CountedCopies    [Client, Metadata];
         35 open_file       OpenFile        => OpenedFile       [Client, Metadata];
+        36 set_replication SetReplication  => Replication      [Client, Metadata];
+        37 show_replication ShowReplication => Replication     [Client, Metadata];
+        38 list_events     ListEvents      => Vec<(u64, Event)> [Client, Metadata];
+        39 find_receipts   FindReceipts    => FoundReceipts    [Client, Metadata];
+        40 explain_chunks  ExplainChunks   => ExplainedChunks  [Client, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

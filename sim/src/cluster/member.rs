@@ -108,4 +108,9 @@ impl Member {
             Some(reason) => Err(ClusterError::EndedByItself { name: self.name(), reason }),
         }
     }
+
+    /// Puts a storage node into a zone, from its next start on.
+    pub fn set_zone(&mut self, zone: u64) {
+        self.settings.location.zone = zone.to_string();
+    }
 }

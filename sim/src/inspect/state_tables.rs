@@ -99,7 +99,7 @@ impl StateTables {
     /// Adds the record of a key-value pair to its table, or removes the record if `exists` is false.
     fn set(&mut self, key: &[u8], value: &[u8], exists: bool) -> Result<(), StateError> {
         match record(key, value)? {
-            None | Some(StateRecord::TokenSecret(_)) => {}
+            None | Some(StateRecord::TokenSecret(_) | StateRecord::Event(..)) => {}
             Some(StateRecord::Cluster(cluster)) => self.skipped = if exists { cluster.skipped } else { Vec::new() },
             Some(StateRecord::Counters(counters)) => {
                 self.counters = if exists { counters } else { Counters::default() };

@@ -94,7 +94,8 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
             if copies().count() < replication {
                 Some(RecordedNeed::Copies)
             } else {
-                (checked > 0 && checked < copies().count()).then_some(RecordedNeed::Checks)
+                (checked > 0 && checked < copies().count() || copies().count() > replication)
+                    .then_some(RecordedNeed::Checks)
             }
         };
         needs.extend(group.known().slots().filter_map(need).min().map(|need| (need, *file, *index)));

@@ -208,6 +208,7 @@ mod tests {
     #[test]
     fn each_directory_has_one_entry_and_is_not_empty() {
         let record = |parent| DirectoryRecord {
+            replication: None,
             parent: DirectoryId(parent),
             component: "e".to_owned(),
             longest: 9,

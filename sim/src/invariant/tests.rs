@@ -92,6 +92,7 @@ impl TestEvidence {
 
 fn node_record(node: u64, store: u128) -> NodeRecord {
     NodeRecord {
+        location: Default::default(),
         node: NodeId(node),
         incarnation: Incarnation(1),
         store: StoreId(store),
@@ -107,8 +108,14 @@ fn consistent_tables() -> StateTables {
     let at = ClusterTime(1_000);
     let mut state = StateTables::default();
     state.nodes.extend((1..=4).map(|node| (NodeId(node), node_record(node, u128::from(node)))));
-    let directory =
-        DirectoryRecord { parent: DirectoryId::ROOT, component: "d".to_owned(), longest: 4, entries: 1, kept: None };
+    let directory = DirectoryRecord {
+        replication: None,
+        parent: DirectoryId::ROOT,
+        component: "d".to_owned(),
+        longest: 4,
+        entries: 1,
+        kept: None,
+    };
     state.directories.insert(DirectoryId(1), directory);
     state.directory_entries.insert((DirectoryId::ROOT, "d".to_owned()), DirectoryId(1));
     state.file_entries.insert((DirectoryId(1), "a".to_owned()), FileId(1));
@@ -163,6 +170,7 @@ fn consistent_tables() -> StateTables {
 fn file(state: FileState) -> FileRecord {
     let chunk_size = ChunkSize::try_from(64 * 1024_u32).expect("it is a chunk size");
     FileRecord {
+        asked_replication: 3,
         random: 0,
         chunk_size,
         replication: 3,

@@ -30,7 +30,6 @@ pub(super) struct VersionsAreImmutable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     chunk_size: ChunkSize,
-    replication: u8,
     size: Option<u64>,
     has_extents: bool,
     stage: VersionStage,
@@ -62,7 +61,7 @@ impl Version {
             FileState::Freed => (VersionStage::Freed, None),
         };
         let has_extents = record.content != FileContent::Whole;
-        Version { chunk_size: record.chunk_size, replication: record.replication, size, has_extents, stage }
+        Version { chunk_size: record.chunk_size, size, has_extents, stage }
     }
 
     /// True if the version can have changed from `before` to its present state.
@@ -78,7 +77,7 @@ impl Version {
         };
         let has_grown = self.has_extents && self.size > before.size;
         let valid_size = self.size.is_none() || before.size.is_none() || self.size == before.size || has_grown;
-        valid_stage && valid_size && self.chunk_size == before.chunk_size && self.replication == before.replication
+        valid_stage && valid_size && self.chunk_size == before.chunk_size
     }
 }
 
@@ -242,7 +241,6 @@ mod tests {
             removed.size = 100;
             deleted
         }));
-        assert!(becomes(1, 1, |visible| FileRecord { replication: 2, ..visible }));
         assert!(becomes(1, 1, |_| committed(1, 1, "a", 101)), "another size");
         assert!(!becomes(1, 1, |_| committed(1, 0, "moved", 100)));
     }

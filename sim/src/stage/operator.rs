@@ -54,4 +54,40 @@ impl Stage<'_> {
             async |cluster: &mut _, node| operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await;
         self.change("recover an older backup on", node, recover).await;
     }
+
+    /// Restarts a storage node in another zone.
+    pub async fn move_to_zone(&self, node: Nodes, zone: u64) {
+        let restart = async |cluster: &mut _, node| operator::move_to_zone(cluster, self.users[1], node, zone).await;
+        self.change("change the zone of", node, restart).await;
+    }
+
+    /// Waits until rebalancing has stopped.
+    pub async fn until_balanced(&self) {
+        self.step("rebalancing stops", operator::until_balanced(self.users[1])).await;
+    }
+
+    /// Changes the number of copies of a file or directory.
+    pub async fn set_replication(&self, name: &str, copies: u8) {
+        let set = async { Ok(self.observer().set_replication(FileName::new(name)?, Some(copies)).await?) };
+        self.step(format_args!("{name} gets {copies} copies"), set).await;
+    }
+
+    /// Waits until the numbers of chunks on the disks of all storage nodes, in their order, are right.
+    pub async fn expect_chunks(&self, words: &str, are_right: impl Fn(&[u64]) -> bool) {
+        let are_stored = async || {
+            let nodes = self.observer().nodes().await.ok()?.storage;
+            let chunks: Vec<u64> = nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
+            are_right(&chunks).then_some(())
+        };
+        self.step(words, eventually(are_stored)).await;
+    }
+
+    /// Waits until there are events with these texts, in this order.
+    pub async fn expect_events(&self, texts: &[&str]) {
+        let are_listed = async || {
+            let mut events = self.observer().events(0).await.ok()?.into_iter();
+            texts.iter().all(|text| events.any(|(_, event)| event.text.contains(text))).then_some(())
+        };
+        self.step(format_args!("the events {texts:?}"), eventually(are_listed)).await;
+    }
 }

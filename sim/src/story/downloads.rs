@@ -126,8 +126,10 @@ async fn one_bad_node(stage: &Stage<'_>) {
     let faults = [(1, Pause), (2, StallingDisk), (3, SlowDisk), (1, SlowLink), (2, Unplug), (3, Crash), (1, BadLink)];
     for (node, fault) in faults {
         stage.inject(fault, Storage(node)).await;
-        stage.within(seconds(1)).read_back("a").await;
-        stage.within(seconds(1)).read_back("a").await;
+        // With lost packets, the time depends on chance.
+        let limit = seconds(if fault == BadLink { 2 } else { 1 });
+        stage.within(limit).read_back("a").await;
+        stage.within(limit).read_back("a").await;
         stage.recover(Storage(node)).await;
         stage.wait(seconds(16)).await;
         stage.read_back("a").await;

@@ -311,6 +311,7 @@ impl SharedStore {
         let totals = *self.totals.lock();
         let (capacity_bytes, available_bytes) = self.space.capacity_and_available();
         StorageLoad {
+            disk_errors: 0,
             capacity_bytes,
             available_bytes,
             chunk_bytes: totals.bytes,

@@ -189,6 +189,7 @@ fn bytes(raft: &RaftHandle) -> Vec<(Vec<u8>, Vec<u8>)> {
 fn register(node: u64) -> RegisterNode {
     let number = u128::from(node);
     RegisterNode {
+        location: Default::default(),
         node: NodeId(node),
         boot: BootId(number),
         store: StoreId(number),

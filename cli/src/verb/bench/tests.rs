@@ -66,7 +66,7 @@ fn node(name: &str, uptime_ms: u64, cpu_ms: u64) -> NodeReport {
     let report = report(name);
     let process = Some(ProcessUsage { cpu_ms, resident_bytes: 1, resident_peak_bytes: cpu_ms * 10 });
     let log_index = name.starts_with("metadata").then_some(cpu_ms * 3);
-    let work = NodeWork { sent_bytes: cpu_ms * 100, syncs: cpu_ms * 2, log_index };
+    let work = NodeWork { received_bytes: 0, sent_bytes: cpu_ms * 100, syncs: cpu_ms * 2, log_index };
     NodeReport {
         description: Ok(NodeDescription { uptime_ms, process, work, ..report.description.unwrap() }),
         ..report

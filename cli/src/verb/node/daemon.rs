@@ -4,12 +4,15 @@ use crate::certificate::{expiry_warning, refuse_exposed_key};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::launcher::follow_faults;
 use crate::logging::Repeats;
 use crate::runtime::block_on;
 use dfs_client::{Identity, World};
+use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -38,11 +41,18 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
 }
 
 /// Runs a node until a signal stops it or the node fails.
-pub fn run(settings: NodeSettings, initialisation: Option<Initialisation>, repeats: Repeats) -> Result<(), Failure> {
+pub fn run(
+    settings: NodeSettings,
+    initialisation: Option<Initialisation>,
+    repeats: Repeats,
+    fault_file: Option<PathBuf>,
+) -> Result<(), Failure> {
     block_on(async move {
         let mut interrupt = Interrupt::listen()?;
-        let environment = Environment::production(&settings).map_err(unusable)?;
+        let mut environment = Environment::production(&settings).map_err(unusable)?;
         let scope = environment.world.scope.clone();
+        let _faults =
+            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
         let _reporting = scope.spawn(repeats.report()).owned();
         let renewing = follow_certificate(environment.world.clone(), environment.identity.clone(), settings.clone());
         let _renewing = scope.spawn(renewing).owned();

@@ -99,7 +99,7 @@ pub struct ActivateArgs {
     target: NodeArgs,
 }
 
-fn parse_storage_node(text: &str) -> Result<NodeName, &'static str> {
+pub fn parse_storage_node(text: &str) -> Result<NodeName, &'static str> {
     let name = text.parse().ok().filter(|name: &NodeName| name.role == Role::Storage);
     name.ok_or("name a storage node, such as storage-2; for metadata nodes see `dfs-cli meta`")
 }
@@ -186,7 +186,7 @@ async fn activate(client: &Client, node: NodeName) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Failure> {
+pub async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Failure> {
     let found = client.nodes().await?.storage.into_iter().find(|info| info.address.node == node.id);
     found.ok_or_else(|| super::no_such_node(node))
 }

@@ -192,7 +192,14 @@ fn directories_that_contain_each_other_are_an_error() {
     let entry = super::super::key::directory_entry(outer, "e");
     assert_eq!(machine.state.pairs.insert(entry, outer.to_bytes()), Some(inner.to_bytes()));
     let own = super::super::key::directory(outer);
-    let record = DirectoryRecord { parent: inner, component: "d".to_owned(), longest: 3, entries: 1, kept: None };
+    let record = DirectoryRecord {
+        replication: None,
+        parent: inner,
+        component: "d".to_owned(),
+        longest: 3,
+        entries: 1,
+        kept: None,
+    };
     machine.state.pairs.insert(own, record.to_bytes());
     let request = ListFiles { prefix: String::new(), after: None, limit: 10 };
     assert!(list(&machine.state, &request).is_err());

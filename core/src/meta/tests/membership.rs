@@ -117,3 +117,15 @@ fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
     machine.register(1, 77, 77).unwrap();
     assert_eq!((counters(&machine.state).unwrap().storage_nodes, holds(&machine)), (4, false));
 }
+
+#[test]
+fn only_the_newest_events_are_kept() {
+    let mut machine = Machine::with_nodes(1);
+    let event = Event { at: WallTime(0), kind: "node".to_owned(), node: None, text: String::new() };
+    for _ in 0..=crate::limit::EVENTS_KEPT_MAX / 100 {
+        machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
+    }
+    assert_eq!(events(&machine.state, 0).unwrap()[0], (100, event));
+    assert!(!machine.state.pairs.contains_key(&key::event(99)));
+    assert_eq!(events(&machine.state, u64::MAX).unwrap(), []);
+}

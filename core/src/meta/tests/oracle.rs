@@ -265,7 +265,12 @@ fn expected(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
         Command::Initialise(_) => Ok(Outcome::Initialise(())),
         Command::Tick(_) => Ok(Outcome::Tick(())),
         Command::ReclaimSpace(_) => Ok(Outcome::ReclaimSpace(model.reclaim())),
-        Command::ChangeSettings(_) | Command::CopyFile(_) | Command::UncountCopies(_) | Command::SetNodeMode(_) => {
+        Command::ChangeSettings(_)
+        | Command::CopyFile(_)
+        | Command::UncountCopies(_)
+        | Command::SetNodeMode(_)
+        | Command::SetReplication(_)
+        | Command::RecordEvents(_) => {
             unreachable!("the histories have no such command")
         }
     }

@@ -130,15 +130,9 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
 }
 
 #[test]
-fn unverified_copies_are_read_back_if_there_may_be_too_many() {
-    let (mut machine, file) = with_surplus();
-    for node in 1..=4 {
-        machine.register(node, 70 + u128::from(node), u128::from(node)).unwrap();
-    }
-    for node in 1..=4 {
-        let found = inventory(&machine, node, &[1, 2, 3, 4], vec![stored(file, 0)]);
-        assert_eq!((found.surplus, found.unverified), (vec![], vec![0]));
-    }
+fn an_inventory_leaves_the_choice_among_counted_copies_to_the_leader() {
+    let (machine, file) = with_surplus();
+    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![stored(file, 0)]), CheckedInventory::default());
 }
 
 #[test]
@@ -163,4 +157,32 @@ fn copies_that_are_not_on_the_disk_are_found() {
     let request = CheckInventory { after: None, records: vec![], is_last: true };
     let checked = check_inventory(&machine.state, NodeId(1), &BTreeSet::new(), &request).unwrap();
     assert_eq!(checked.missing, [], "copies in another data directory do not count anyway");
+}
+
+fn set_copies(machine: &mut Machine, copies: u8) {
+    let (request, first_tried) = (RequestId(copies.into()), ClusterTime(0));
+    machine
+        .apply(SetReplication { request, first_tried, name: name("a"), copies: Some(copies), now: WallTime(0) })
+        .unwrap();
+}
+
+#[test]
+fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
+    let (mut machine, file) = with_surplus();
+    set_copies(&mut machine, 1);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]).dropped, [0; 0]);
+    record(&mut machine, 1, vec![verified(file, 0)]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]).dropped, [0]);
+}
+
+#[test]
+fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
+    let (mut machine, _) = with_surplus();
+    let tail =
+        machine.create(CreateFile { replace: Replace::Append, ..create_request(99, "a") }, &[1, 2, 3]).unwrap().file;
+    set_copies(&mut machine, 4);
+    machine.apply(commit_request(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])])).unwrap();
+    let group = [(tail, GroupIndex(0))];
+    assert_eq!(group_facts(&machine.state, &group).unwrap()[0].replication, 4);
+    assert_eq!(unindexed_groups(&machine.state, &group).unwrap(), []);
 }

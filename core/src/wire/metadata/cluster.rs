@@ -3,6 +3,7 @@
 use super::NodeMode;
 use crate::id::{ClusterId, ClusterIdentity, Incarnation, NodeId, RequestId, Role, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
+use crate::location::Location;
 use crate::repair::RepairSummary;
 use crate::settings::SettingChange;
 use crate::slowness::SlowPeer;
@@ -144,6 +145,8 @@ pub struct StorageNodeInfo {
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
+    /// Where the node is.
+    pub location: Location,
 }
 
 /// The load of a storage node, sent with every heartbeat.
@@ -171,6 +174,8 @@ pub struct StorageLoad {
     pub unknown_chunks: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: Option<WallTime>,
+    /// Number of damaged chunks and failed reads since the start of the node.
+    pub disk_errors: u64,
 }
 
 /// Requests the latest health changes of a storage node. Changes before the election of the current leader are not
@@ -252,6 +257,8 @@ pub struct ClusterSummary {
     pub pending_copies: u64,
     /// The progress of repair: missing copies, and copies in progress.
     pub repair: RepairSummary,
+    /// Number of zones, racks and hosts of the storage nodes that are not draining.
+    pub domains: [usize; 3],
 }
 
 /// A storage node that is not alive, is not active, refuses chunks, or is slow.
@@ -330,6 +337,19 @@ pub struct NodeDescription {
     pub work: NodeWork,
     /// The address of the node's Prometheus endpoint, if it has one.
     pub metrics: Option<SocketAddr>,
+    /// The requests that the node has finished, by kind.
+    pub requests: Vec<RequestCount>,
+}
+
+/// The requests of one kind that a node has finished since its start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestCount {
+    /// The kind, such as `read_chunk`.
+    pub method: String,
+    /// Number of requests.
+    pub finished: u64,
+    /// Number of those that took more than a second.
+    pub slow: u64,
 }
 
 /// An actor of a node: a component that is restarted after a failure.
@@ -375,4 +395,6 @@ pub struct NodeWork {
     pub syncs: u64,
     /// The index of the last entry in the node's Raft log. `None` for storage nodes.
     pub log_index: Option<u64>,
+    /// Bytes of UDP payload that the node has received.
+    pub received_bytes: u64,
 }

@@ -80,13 +80,13 @@ pub struct CountCopies {
 pub struct CountedCopies {
     /// All chunks of this page.
     pub totals: ChunkTotals,
-    /// The files with chunks that lack copies. A file can be listed more than once, for different chunks.
+    /// The files with chunks that lack copies or are misplaced. A file can be listed more than once, for different chunks.
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
 }
 
-/// A file with chunks that lack live copies.
+/// A file with chunks that lack live copies or are misplaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileAtRisk {
     /// The name of the file.
@@ -106,6 +106,10 @@ pub struct ChunkTotals {
     pub under_replicated_bytes: u64,
     /// Number of chunks without a live copy.
     pub unavailable: u64,
+    /// Number of chunks with all their copies, of which one should move to another failure domain.
+    pub misplaced: u64,
+    /// Number of live copies, each confirmed by its node.
+    pub copies: u64,
 }
 
 impl std::ops::AddAssign for ChunkTotals {
@@ -114,5 +118,7 @@ impl std::ops::AddAssign for ChunkTotals {
         self.under_replicated += other.under_replicated;
         self.under_replicated_bytes += other.under_replicated_bytes;
         self.unavailable += other.unavailable;
+        self.misplaced += other.misplaced;
+        self.copies += other.copies;
     }
 }

@@ -26,6 +26,7 @@ fn entries() -> Vec<LogEntry> {
     let first =
         Initialise { cluster: ClusterId(7), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) };
     let register = |node: u64| RegisterNode {
+        location: Default::default(),
         node: NodeId(node),
         boot: BootId(u128::from(node)),
         store: StoreId(u128::from(node)),

@@ -25,7 +25,8 @@ impl Model {
             self.grouped().filter(|(_, chunk)| holds(chunk)).map(|(group, _)| group).collect()
         };
         let few = groups(|chunk| chunk.holders.len() < 3);
-        let unchecked = groups(|chunk| !chunk.verified.is_empty() && chunk.verified != chunk.holders);
+        let unchecked =
+            groups(|chunk| !chunk.verified.is_empty() && chunk.verified != chunk.holders || chunk.holders.len() > 3);
         (few.clone(), &unchecked - &few)
     }
 }

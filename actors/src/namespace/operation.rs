@@ -1,0 +1,54 @@
+//! Serves the requests of operators. Each change adds an event with the name of the client.
+
+use super::NamespaceArguments;
+use crate::repair_scheduler::RepairMessage;
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::meta;
+use dfs_core::refusal::Refusal;
+use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::{ChangeSettings, ExplainChunks, ExplainedChunks, SetNodeMode};
+use tokio::time::Instant;
+
+impl NamespaceArguments {
+    pub(super) async fn change_settings(
+        &self,
+        request: ChangeSettings,
+        client: &str,
+    ) -> Result<ClusterSettings, Refusal> {
+        let settings = self.raft.write(request.clone()).await?;
+        let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
+        let changes: Vec<String> = request.changes.iter().map(shown).collect();
+        self.events.add("settings", None, format!("{client} has set {}", changes.join(" ")));
+        Ok(settings)
+    }
+
+    pub(super) async fn set_mode(&self, request: SetNodeMode, client: &str) -> Result<(), Refusal> {
+        let SetNodeMode { node, mode, .. } = request;
+        self.raft.write(request).await?;
+        self.events.add("mode", Some(node), format!("{client} has set {} to {mode}", NodeName::storage(node)));
+        Ok(())
+    }
+
+    pub(super) async fn add_member(&self, node: NodeAddress, client: &str) -> Result<(), Refusal> {
+        self.raft.add_member(node).await?;
+        self.events.add(
+            "node",
+            None,
+            format!("{client} has added {} at {}", NodeName::metadata(node.node), node.address),
+        );
+        Ok(())
+    }
+
+    pub(super) async fn remove_member(&self, node: NodeId, client: &str) -> Result<(), Refusal> {
+        self.raft.remove_member(node).await?;
+        self.events.add("node", None, format!("{client} has removed {}", NodeName::metadata(node)));
+        Ok(())
+    }
+
+    pub(super) async fn explain(&self, request: ExplainChunks, deadline: Instant) -> Result<ExplainedChunks, Refusal> {
+        let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
+        let worst = self.repair.seat.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
+        Ok(ExplainedChunks { worst, next })
+    }
+}

@@ -1,0 +1,310 @@
+//! Moves copies to better failure domains and to emptier nodes, and chooses the surplus copies to delete.
+//!
+//! A move has two independent steps: the chunk gets one copy too many, and loses one when all were read back. The second
+//! step needs nothing from the first, so a new leader finishes the moves of the previous one.
+
+use super::fill::{Fill, space};
+use super::plan::{has_room, order_copy, source};
+use super::{
+    ChunkFacts, ClusterView, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange, WaitReason,
+};
+use crate::id::{ChunkId, NodeId};
+use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
+use crate::location::{self, Domains};
+use crate::settings::ClusterSettings;
+use crate::wire::membership::{CopyReason, InventoryRecord, OrderTask};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Maximum number of moves that are planned from one measurement of the nodes' fill.
+const WAVE_MOVES_MAX: usize = 16_384;
+/// Time after the last step of a move until heartbeats show its effect. It includes a pause between two scans.
+const SETTLE: Duration = Duration::from_secs(20);
+/// Moves that are not done after this time no longer hold back others.
+const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
+/// Minimum pause between two searches of all groups.
+const SEARCH_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a search that found nothing is this many times as long as the search.
+const PAUSE_SHARE: u32 = 9;
+/// Maximum number of pages of groups that are searched between two observations of the nodes.
+const PAGES_MAX: u32 = 16;
+/// Unused budget is kept for this long, because orders travel only with heartbeats.
+const BURST_MS: i128 = 3_000;
+
+/// What rebalancing is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BalanceState {
+    /// It is not known yet whether copies should move.
+    #[default]
+    Searching,
+    /// Copies are moving.
+    Moving,
+    /// No move would improve anything.
+    Balanced,
+    /// The setting `rebalance_mib_per_s` is 0.
+    Off,
+}
+
+impl BalanceState {
+    /// Returns the name of the state in lower case.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            BalanceState::Searching => "searching",
+            BalanceState::Moving => "moving",
+            BalanceState::Balanced => "balanced",
+            BalanceState::Off => "off",
+        }
+    }
+}
+
+/// The progress of rebalancing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalanceSummary {
+    /// What rebalancing is doing.
+    pub state: BalanceState,
+    /// Number of moves that this leader has ordered.
+    pub moves: u64,
+    /// Total size of these moves in bytes.
+    pub bytes: u64,
+}
+
+/// A search of all groups for copies that should move.
+#[derive(Clone, Debug, Default)]
+struct Search {
+    began: Duration,
+    after: Option<ScanCursor>,
+    /// True if the result may no longer hold at the end: copies have moved, or nodes have changed.
+    is_stale: bool,
+}
+
+/// Plans moves and deletions of copies. Only the metadata leader has one.
+#[derive(Clone, Debug, Default)]
+pub struct Balancer {
+    settings: ClusterSettings,
+    /// The nodes that are in service: their domains, and whether they take moves.
+    members: Vec<(NodeId, Domains, bool)>,
+    /// How full the nodes are when all moves of this wave are done.
+    fills: BTreeMap<NodeId, Fill>,
+    /// The moves of this wave, each with the node that is to lose its copy.
+    wave: BTreeMap<ChunkId, NodeId>,
+    settled_at: Duration,
+    search: Option<Search>,
+    next_search: Duration,
+    pages_left: u32,
+    /// Bytes that may move now. One move can make it negative.
+    budget: i128,
+    observed_at: Duration,
+    /// The copies that each node is told to delete with its next heartbeat.
+    surplus: BTreeMap<NodeId, BTreeSet<InventoryRecord>>,
+    /// The nodes that are deleting copies, and when they should be done.
+    deleting: BTreeMap<NodeId, Duration>,
+    last_move: Duration,
+    ordered: BalanceSummary,
+}
+
+impl Balancer {
+    /// Takes in the state of the nodes. To be called about once per second.
+    pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, leases: &OrderLeases, now: Duration) {
+        let serving = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
+        let members: Vec<_> = serving().map(|(node, facts)| (*node, facts.domains, facts.takes_moves())).collect();
+        if members != self.members || *settings != self.settings {
+            (self.members, self.settings, self.next_search) = (members, settings.clone(), now);
+            self.surplus.clear();
+            self.search.iter_mut().for_each(|search| search.is_stale = true);
+        }
+        let rate = i128::from(settings.rebalance_mib_per_s) << 20;
+        let passed_ms = now.saturating_sub(self.observed_at).as_millis().cast_signed();
+        self.budget = (self.budget + rate * passed_ms / 1000).min(rate * BURST_MS / 1000);
+        (self.observed_at, self.pages_left) = (now, PAGES_MAX);
+        if leases.copied_chunks().any(|chunk| self.wave.contains_key(&chunk)) {
+            self.settled_at = now + SETTLE;
+        }
+        self.deleting.retain(|_, until| now < *until);
+        if now >= self.settled_at.min(self.last_move + SETTLE_MAX) {
+            self.wave.clear();
+            self.fills.clear();
+        }
+        for (node, facts) in serving() {
+            self.fills.entry(*node).or_insert(Fill::of(facts));
+        }
+        if rate == 0 || !self.may_need_moves() {
+            (self.search, self.next_search) = (None, now);
+        } else if self.search.is_none() && self.wave.is_empty() && now >= self.next_search {
+            self.search = Some(Search { began: now, ..Search::default() });
+        }
+    }
+
+    /// Returns false if the nodes alone show that no copy has to move.
+    fn may_need_moves(&self) -> bool {
+        let domains: Vec<Domains> = self.members.iter().map(|(_, domains, _)| *domains).collect();
+        let can_be_misplaced = Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
+        let (fills, min_bytes) = (|| self.fills.values().copied(), self.settings.rebalance_min_mib << 20);
+        let emptiest = fills().min_by_key(|fill| Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.part());
+        can_be_misplaced || emptiest.is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
+    }
+
+    /// Returns the groups to read for [`Balancer::plan`], or `None` if it is not the time for moves.
+    #[must_use]
+    pub fn next_page(&self) -> Option<GroupScan> {
+        let search = self.search.as_ref().filter(|_| self.pages_left > 0 && self.may_move())?;
+        Some(GroupScan { range: ScanRange::All, after: search.after.clone(), number: 0 })
+    }
+
+    fn may_move(&self) -> bool {
+        self.budget > 0 && self.wave.len() < WAVE_MOVES_MAX
+    }
+
+    /// Plans moves for the groups of a page, after which the search continues at `next`. Returns the orders, each with the node
+    /// that executes it. If some moves have to wait, the same page is read again.
+    pub fn plan(
+        &mut self,
+        (groups, next): (&[GroupFacts], Option<ScanCursor>),
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Vec<(NodeId, OrderTask)> {
+        let Some(mut search) = self.search.take() else { return Vec::new() };
+        let (mut orders, mut waits) = (Vec::new(), false);
+        for group in groups.iter().filter(|group| group.is_stored()) {
+            // Most chunks of a group are on the same nodes, and need not be compared with all nodes again.
+            let mut stays = None;
+            for chunk in &group.chunks {
+                if stays == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
+                    continue;
+                }
+                match self.plan_move(chunk, group.replication, view, leases) {
+                    Ok(order) => orders.push(order),
+                    Err(why) => (stays, waits) = (Some(&chunk.copies), waits || why.is_busy()),
+                }
+            }
+        }
+        search.is_stale |= !orders.is_empty();
+        self.pages_left = if waits { 0 } else { self.pages_left.saturating_sub(1) };
+        match next {
+            _ if waits => self.search = Some(search),
+            Some(_) => self.search = Some(Search { after: next, ..search }),
+            None if search.is_stale && self.wave.is_empty() => {
+                self.search = Some(Search { began: view.now, ..Search::default() })
+            }
+            None if search.is_stale => {}
+            None => self.next_search = view.now + SEARCH_PAUSE.max(view.now.saturating_sub(search.began) * PAUSE_SHARE),
+        }
+        orders
+    }
+
+    fn plan_move(
+        &mut self,
+        chunk: &ChunkFacts,
+        replication: u8,
+        view: &ClusterView<'_>,
+        leases: &mut OrderLeases,
+    ) -> Result<(NodeId, OrderTask), WaitReason> {
+        if !self.may_move() || leases.copies() >= REPAIR_COPIES_MAX / 4 {
+            return Err(WaitReason::ClusterBusy);
+        }
+        if chunk.in_service(view.nodes).count() != usize::from(replication)
+            || leases.of_chunk(chunk.chunk, chunk.epoch).next().is_some()
+        {
+            return Err(WaitReason::UnderWay);
+        }
+        let (from, to, reason) = self.best_move(chunk, view, leases).ok_or(WaitReason::NoTarget)?;
+        let busy = leases.busy(to);
+        // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
+        if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length) || self.deleting.contains_key(&to) {
+            return Err(WaitReason::TargetsBusy);
+        }
+        let order = order_copy(chunk, (source(chunk, view, leases)?, to), (None, reason), view, leases)?;
+        let bytes = space(chunk.length);
+        self.fills.entry(from).and_modify(|fill| fill.used = fill.used.saturating_sub(bytes));
+        self.fills.entry(to).and_modify(|fill| fill.used = fill.used.saturating_add(bytes));
+        self.wave.insert(chunk.chunk, from);
+        self.settled_at = view.now + SETTLE;
+        self.budget -= i128::from(bytes);
+        self.last_move = view.now;
+        self.ordered.moves += 1;
+        self.ordered.bytes += u64::from(chunk.length);
+        Ok(order)
+    }
+
+    /// Returns from where and to where a copy should move. Failure domains matter more than balance.
+    fn best_move(
+        &self,
+        chunk: &ChunkFacts,
+        view: &ClusterView<'_>,
+        leases: &OrderLeases,
+    ) -> Option<(NodeId, NodeId, CopyReason)> {
+        let bytes = space(chunk.length);
+        let unfit: Vec<NodeId> = leases.unfit_targets(chunk.chunk, view.now).collect();
+        let free =
+            self.members.iter().filter(|(node, _, takes)| *takes && !chunk.is_on(*node) && !unfit.contains(node));
+        let free = free.filter_map(|(node, domains, _)| {
+            let fill = self.fills.get(node).filter(|fill| fill.room.saturating_sub(fill.used) >= bytes)?;
+            Some((*node, *domains, *fill, fill.part()))
+        });
+        let free: Vec<_> = free.collect();
+        let (holders, domains): (Vec<NodeId>, Vec<Domains>) =
+            chunk.in_service(view.nodes).map(|(copy, node)| (copy.node, node.domains)).unzip();
+        let moves = holders.iter().enumerate().filter_map(|(place, from)| {
+            let (others, own) = (location::others(&domains, place), *self.fills.get(from)?);
+            let (to, target, fill, _) =
+                free.iter().min_by_key(|(_, target, _, part)| (target.overlap(&others), *part))?;
+            let (before, after) = (domains[place].overlap(&others), target.overlap(&others));
+            let balances = after == before && own.can_give(*fill, bytes.max(self.settings.rebalance_min_mib << 20));
+            (after < before || balances).then_some((after < before, own.part(), *from, *to))
+        });
+        let (spreads, _, from, to) = moves.max()?;
+        Some((from, to, if spreads { CopyReason::Misplaced } else { CopyReason::Rebalance }))
+    }
+
+    /// Chooses the copies to delete of those chunks that have too many, if all were read back: unreachable ones, then
+    /// the ones that share most failure domains with others, then the ones on the fullest nodes.
+    pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
+        for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
+            let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
+            let moved = self.wave.get(&chunk.chunk);
+            if moved.is_some() {
+                self.settled_at = view.now + SETTLE;
+            }
+            if holders.iter().any(|(copy, _)| !copy.verified) {
+                continue;
+            }
+            let record = InventoryRecord { chunk: chunk.chunk, epoch: chunk.epoch };
+            while holders.len() > usize::from(group.replication) {
+                let domains: Vec<Domains> = holders.iter().map(|(_, node)| node.domains).collect();
+                holders.sort_by_key(|(copy, node)| {
+                    (
+                        !node.is_reachable,
+                        node.domains.overlap(&domains),
+                        moved == Some(&copy.node),
+                        Fill::of(node).part(),
+                    )
+                });
+                let Some((worst, _)) = holders.pop() else { break };
+                self.deleting.insert(worst.node, view.now + 3 * self.settings.heartbeat_interval());
+                let listed = self.surplus.entry(worst.node).or_default();
+                if listed.len() < INVENTORY_PAGE_MAX {
+                    listed.insert(record);
+                }
+            }
+        }
+    }
+
+    /// Returns the copies that a node should delete. Those that it keeps are chosen again.
+    pub fn hand_out(&mut self, node: NodeId) -> Vec<InventoryRecord> {
+        self.surplus.remove(&node).into_iter().flatten().collect()
+    }
+
+    /// Returns the progress of rebalancing.
+    #[must_use]
+    pub fn summary(&self) -> BalanceSummary {
+        let state = match &self.search {
+            _ if self.settings.rebalance_mib_per_s == 0 => BalanceState::Off,
+            _ if !self.wave.is_empty() => BalanceState::Moving,
+            Some(_) => BalanceState::Searching,
+            None if !self.deleting.is_empty() => BalanceState::Searching,
+            None => BalanceState::Balanced,
+        };
+        BalanceSummary { state, ..self.ordered }
+    }
+}

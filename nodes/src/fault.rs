@@ -1,0 +1,195 @@
+//! Faults of the disk and the network that a node of a development cluster can be told to have.
+//!
+//! They do not affect the node's key-value stores or its Prometheus endpoint.
+
+use crate::Environment;
+use dfs_actors::engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_transport::world::Network;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use rustix::io::Errno;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// How much longer each read and fsync of a slow disk takes.
+const DELAY: Duration = Duration::from_millis(400);
+
+/// A fault inside a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeFault {
+    /// The disk has no free space, and allocates none.
+    FullDisk = 1,
+    /// Each read and fsync takes 400 ms longer.
+    SlowDisk,
+    /// All datagrams from and to the node are lost.
+    Partition,
+}
+
+impl NodeFault {
+    /// All faults.
+    pub const ALL: [NodeFault; 3] = [NodeFault::FullDisk, NodeFault::SlowDisk, NodeFault::Partition];
+}
+
+/// Switches the fault of a node.
+#[derive(Clone, Debug)]
+pub struct FaultSwitch(Arc<AtomicU8>);
+
+impl FaultSwitch {
+    /// Makes the disk and the network of an environment obey a new switch.
+    pub fn install(environment: &mut Environment) -> FaultSwitch {
+        let switch = FaultSwitch(Arc::default());
+        environment.disk = switch.wrap(environment.disk.clone());
+        environment.world.network = switch.wrap(environment.world.network.clone());
+        switch
+    }
+
+    /// Ends the present fault, and begins another one.
+    pub fn set(&self, fault: Option<NodeFault>) {
+        self.0.store(fault.map_or(0, |fault| fault as u8), Ordering::Relaxed);
+    }
+
+    fn is(&self, fault: NodeFault) -> bool {
+        self.0.load(Ordering::Relaxed) == fault as u8
+    }
+
+    fn wrap<T: ?Sized>(&self, real: Arc<T>) -> Arc<Faulty<T>> {
+        Arc::new(Faulty { real, switch: self.clone() })
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a slow disk blocks its thread; the simulator has its own")]
+    fn delay(&self) {
+        if self.is(NodeFault::SlowDisk) {
+            std::thread::sleep(DELAY);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Faulty<T: ?Sized> {
+    real: Arc<T>,
+    switch: FaultSwitch,
+}
+
+impl Disk for Faulty<dyn Disk> {
+    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.switch.wrap(self.real.open(path, create)?))
+    }
+
+    fn space(&self) -> io::Result<DiskSpace> {
+        let space = self.real.space()?;
+        Ok(if self.switch.is(NodeFault::FullDisk) { DiskSpace { available_bytes: 0, ..space } } else { space })
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.real.rename(from, to)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        self.real.remove(path)
+    }
+
+    fn create_directory(&self, path: &str) -> io::Result<()> {
+        self.real.create_directory(path)
+    }
+
+    fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.real.list(path)
+    }
+
+    fn sync_directory(&self, path: &str) -> io::Result<()> {
+        self.switch.delay();
+        self.real.sync_directory(path)
+    }
+
+    fn lock(&self) -> io::Result<DiskLock> {
+        self.real.lock()
+    }
+}
+
+impl DiskFile for Faulty<dyn DiskFile> {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.switch.delay();
+        self.real.read_at(offset, buffer)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.switch.delay();
+        self.real.sync_data()
+    }
+
+    fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        if self.switch.is(NodeFault::FullDisk) { Err(Errno::NOSPC.into()) } else { self.real.allocate(offset, length) }
+    }
+
+    fn write_at(&self, offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
+        self.real.write_at(offset, pieces)
+    }
+
+    fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
+        self.real.deallocate(offset, length)
+    }
+
+    fn drop_cached(&self, offset: u64, length: u64) {
+        self.real.drop_cached(offset, length);
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.real.length()
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.real.set_length(length)
+    }
+}
+
+impl Network for Faulty<dyn Network> {
+    fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        Ok(self.switch.wrap(self.real.bind(address)?))
+    }
+
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        self.real.resolve(host, port)
+    }
+}
+
+impl AsyncUdpSocket for Faulty<dyn AsyncUdpSocket> {
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        if self.switch.is(NodeFault::Partition) { Ok(()) } else { self.real.try_send(transmit) }
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        self.real
+            .poll_recv(cx, buffers, meta)
+            .map_ok(|count| if self.switch.is(NodeFault::Partition) { 0 } else { count })
+    }
+
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.real.clone().create_io_poller()
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.real.local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.real.max_transmit_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.real.max_receive_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.real.may_fragment()
+    }
+}

@@ -1,0 +1,54 @@
+//! Tests failure domains, numbers of copies, and the commands that explain them.
+
+use crate::cluster::{Cluster, wait_until};
+use crate::repair::{copies, start_cluster};
+
+#[track_caller]
+fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
+    wait_until(text, || cluster.run(arguments).stdout.contains(text));
+}
+
+/// Tests promises A95 and A99 (`docs/PROMISES.md`).
+#[test]
+fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
+    let cluster = Cluster::start(1, 4);
+    cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
+    cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
+    cluster.put_replicated("a", b"content");
+    let settings = cluster.settings_file("storage-4");
+    std::fs::write(&settings, std::fs::read_to_string(&settings).unwrap() + "zone = \"west\"\n").unwrap();
+    cluster.launcher(&["restart", "storage-4"]).succeeds();
+    cluster.run(&["drain", "storage-4", "--cancel"]).succeeds();
+    wait_for_output(&cluster, &["fsck"], "1 misplaced");
+    wait_for_output(&cluster, &["status"], "2 zones");
+    wait_for_output(&cluster, &["why", "a"], "should move");
+    cluster.run(&["replication", "-n", "a", "--copies", "4"]).fails(6, "there are 2");
+    cluster.run(&["rebalance"]).fails(6, "rebalancing is off");
+    cluster.run(&["settings", "set", "rebalance_mib_per_s=1"]).succeeds();
+    wait_for_output(&cluster, &["why", "a"], "to storage-4 and read back, because its copies shared");
+    wait_until("another copy is gone", || copies(&cluster, "a")[0].0.len() == 3);
+    assert!(copies(&cluster, "a")[0].0.contains(&4));
+}
+
+/// Tests promises A96, A98 and A99 (`docs/PROMISES.md`).
+#[test]
+fn files_inherit_the_copies_of_their_directory() {
+    let cluster = start_cluster(1, 3);
+    ["d/old", "d/own/old", "other"].iter().for_each(|name| cluster.put_replicated(name, b"content"));
+    cluster.run(&["replication", "-n", "d", "--copies", "4"]).fails(6, "4 copies");
+    cluster.run(&["replication", "-n", "nothing", "--copies", "2"]).fails(3, "nothing");
+    cluster.run(&["replication", "-n", "d/own", "--copies", "1"]).succeeds();
+    cluster.run(&["replication", "-n", "d/", "--copies", "2"]).succeeds();
+    cluster.put("d/below/new", b"content");
+    for (name, expected) in [("d/old", 2), ("d/own/old", 1), ("d/below/new", 2), ("other", 3)] {
+        assert_eq!(cluster.run(&["replication", "-n", name]).stdout, format!("{expected}\n"));
+        wait_until(name, || copies(&cluster, name)[0].0.len() == expected);
+        assert_eq!(cluster.get(name), b"content");
+    }
+    cluster.launcher(&["kill", "storage-3"]).succeeds();
+    wait_for_output(&cluster, &["why", "other"], "start or add a storage node");
+    wait_for_output(&cluster, &["why", "storage-3"], "start it");
+    wait_for_output(&cluster, &["events", "--node", "storage-3"], "storage-3 is dead: no heartbeat");
+    wait_for_output(&cluster, &["top", "--count", "1"], "dead, no response");
+    cluster.run(&["why", "99:0"]).fails(3, "no chunk 99:0");
+}

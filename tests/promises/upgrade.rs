@@ -1,0 +1,70 @@
+//! Tests that the documents about setting up and upgrading a cluster are right.
+
+use crate::cluster::{Cluster, CommandResult, THIS_BUILD, build, bytes, executable};
+
+#[test]
+fn nodes_and_clients_run_with_the_example_settings() {
+    let cluster = Cluster::start(1, 1);
+    let (metadata, storage) = (cluster.address("metadata-1"), cluster.address("storage-1"));
+    // Only addresses and paths differ on this machine.
+    let local = |example: &str, certificates: &str| {
+        let text = example
+            .replace("10.0.0.11:7001", &storage)
+            .replace("/var/lib/dfs/metadata", "data")
+            .replace("/var/lib/dfs/storage", "data");
+        let text = (1..=11).fold(text, |text, host| {
+            text.replace(&format!("10.0.0.{host}:7001"), &metadata)
+                .replace(&format!("10.0.0.{host}:9100"), "127.0.0.1:0")
+        });
+        assert!(!text.contains("\"10."), "{text}");
+        ["ca = \"", "certificate = \"", "key = \""]
+            .iter()
+            .fold(text, |text, key| text.replace(key, &format!("{key}{certificates}/")))
+    };
+    for (node, example) in [
+        ("metadata-1", include_str!("../../docs/examples/metadata.toml")),
+        ("storage-1", include_str!("../../docs/examples/storage.toml")),
+    ] {
+        std::fs::write(cluster.settings_file(node), local(example, "../../certs")).unwrap();
+        cluster.launcher(&["restart", node]).succeeds();
+    }
+    let mut issue = executable();
+    issue.args(["certs", "issue", "--role", "admin", "--name", "operator", "--dir"]).arg(cluster.path().join("certs"));
+    CommandResult::run(issue).succeeds();
+    std::fs::write(cluster.path().join("client.toml"), local(include_str!("../../docs/examples/client.toml"), "certs"))
+        .unwrap();
+    cluster.put("a", b"content");
+    assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
+}
+
+/// Tests promise A101 (`docs/PROMISES.md`). After each step, clients of both builds write and read.
+#[test]
+#[ignore = "needs another build; run scripts/upgrade"]
+fn a_cluster_is_upgraded_node_by_node_and_goes_back() {
+    let previous = &*std::env::var("PREVIOUS_BUILD").expect("the path of another build");
+    let cluster = Cluster::empty();
+    let (scratch, directory) = (cluster.scratch(), cluster.path());
+    let run = |program: &str, arguments: &[&str]| {
+        let mut command = build(program);
+        let option = if arguments[0] == "cluster" { "--dir" } else { "--cluster" };
+        command.args(arguments).arg(option).arg(&directory).current_dir(scratch.path());
+        CommandResult::run(command).succeeds();
+    };
+    run(previous, &["cluster", "up", "-d"]);
+    let nodes = ["metadata-1", "metadata-2", "metadata-3", "storage-1", "storage-2", "storage-3"];
+    let back = nodes.into_iter().rev().map(|node| (previous, node));
+    let mut files = 0;
+    for (program, node) in nodes.into_iter().map(|node| (THIS_BUILD, node)).chain(back) {
+        for (writer, reader) in [(previous, THIS_BUILD), (THIS_BUILD, previous)] {
+            std::fs::write(scratch.path().join("source"), bytes(100_000, files)).unwrap();
+            run(writer, &["upload", "-f", "source", "-n", &files.to_string(), "--chunk-size", "64KiB"]);
+            run(reader, &["download", "-n", &files.to_string(), "--verify-only"]);
+            run(reader, &["status"]);
+            files += 1;
+        }
+        run(program, &["cluster", "restart", node]);
+        let running = std::fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
+        assert_eq!(running.unwrap(), std::fs::canonicalize(program).unwrap());
+    }
+    assert!((0..files).all(|file| cluster.get(&file.to_string()) == bytes(100_000, file)));
+}

@@ -5,7 +5,7 @@
 //! leader. The actor passes the health of the nodes to the `RepairScheduler`. In the supervision tree of a metadata
 //! node, it starts after the `RaftActor`. It keeps a small record per storage node.
 //!
-//! The actor also frees the space of deleted files ([`FreedSpace`]).
+//! The actor also frees the space of deleted files ([`FreedSpace`]), drains nodes with failing disks, and writes events.
 //!
 //! Metadata nodes never connect to storage nodes. All that they know about storage nodes comes from heartbeats.
 

@@ -1,7 +1,8 @@
 //! `ScrubActor`: checks the chunks that this storage node has on its disk.
 //!
 //! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata leader, and repaired.
-//! - Some minutes after each start and then daily, it compares all its chunks with the metadata (`inventory`).
+//! - Some minutes after each start and then daily, it compares all its chunks with the metadata (`inventory`). In between,
+//!   it deletes the copies that the leader names as surplus.
 //!
 //! Both tasks go through the index in the order of its keys, with pauses.
 

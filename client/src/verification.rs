@@ -185,8 +185,13 @@ impl<'a> Run<'a> {
                 let mut holders = now.iter().filter(|holder| holder.held.has(slot));
                 holders.clone().count() >= usize::from(file.replication) && holders.all(|holder| holder.node != node)
             };
-            let is_stale = |holder: &CheckedHolder| holder.states.iter().any(|(slot, _)| has_moved(holder.node, *slot));
-            if holders.iter().any(is_stale)
+            let is_fine = |holder: &CheckedHolder| {
+                holder.states.iter().all(|(slot, state)| match state {
+                    Some(CopyState::Missing) => has_moved(holder.node, *slot),
+                    state => matches!(state, None | Some(CopyState::Intact { .. })),
+                })
+            };
+            if holders.iter().all(is_fine)
                 && let Some(group) = page.groups.first()
             {
                 return Box::pin(self.check_group(file, content, &page, group)).await;

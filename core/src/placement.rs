@@ -39,8 +39,8 @@ impl PlacementCandidate {
 }
 
 /// Chooses at least `needed` and up to `wanted` of the `candidates` at random. Nodes with recent heartbeats come first,
-/// then those in other failure domains. Nodes with much free space and few writes are more likely. The same arguments, including `seed`, always give the
-/// same result.
+/// then those in other failure domains. Nodes with much free space and few writes are more likely. The same
+/// arguments, including `seed`, always give the same result.
 ///
 /// Each node may be a candidate only once.
 ///

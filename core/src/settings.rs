@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The settings of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// The number of copies of each chunk, unless the writer of a file requests another number.
+    /// The number of copies of each chunk, unless a file or its directory has another number.
     pub replication: u8,
     /// Interval between the heartbeats of a storage node, in milliseconds.
     pub heartbeat_interval_ms: u64,

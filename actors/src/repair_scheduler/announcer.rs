@@ -23,6 +23,9 @@ impl Announcer {
     }
 
     pub fn observe(&mut self, summary: RepairSummary, now: Duration, events: &EventLog) {
+        if !summary.listened {
+            return;
+        }
         self.announce_repair(&summary, now, |text| events.add("repair", None, text));
         let BalanceSummary { state, moves, bytes } = summary.balance;
         match (state, self.rebalancing) {

@@ -46,7 +46,7 @@ pub struct UploadArgs {
     /// With -r, upload what symbolic links point to, instead of the links
     #[arg(long, requires = "recursive")]
     follow: bool,
-    /// Number of copies of each chunk, 1 to 8 [default: the cluster's setting]
+    /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     replication: Option<u8>,
     /// Size of a chunk: a multiple of 64KiB, at most 64MiB

@@ -114,7 +114,7 @@ fn adjust(tx: &mut Transaction<'_>, content: FileId, asked: u8, room: &mut u64) 
 }
 
 /// Gives an upload of `size` bytes at least as many copies as the file `target` of which it becomes a part. That number may have
-/// been raised during the upload.
+/// changed during the upload.
 pub fn raise_to_file(
     tx: &mut Transaction<'_>,
     (file, record): (FileId, FileRecord),
@@ -123,7 +123,7 @@ pub fn raise_to_file(
 ) -> Result<FileRecord, MetadataError> {
     let replication = read_named(&tx.state, target)?.0.asked_replication;
     if replication <= record.replication {
-        return Ok(record);
+        return Ok(FileRecord { asked_replication: replication, ..record });
     }
     change_groups(tx, file, group_count(record.chunk_size.chunk_count(size)), (record.replication, replication))?;
     Ok(FileRecord { replication, asked_replication: replication, ..record })

@@ -48,8 +48,8 @@ impl<'v> Transaction<'v> {
         self.state.delete(key);
     }
 
-    /// Writes the record of a group of chunks, and updates the indexes of groups. Groups must be written with this function
-    /// only. `replication` is the number of copies that each chunk of the file should have.
+    /// Writes the record of a group of chunks, and updates the indexes of groups. No group may be written without
+    /// such an update. `replication` is the number of copies that each chunk of the file should have.
     pub fn put_group(
         &mut self,
         file: FileId,

@@ -318,8 +318,7 @@ fn answering<'c>(
 
 /// Chooses the node that receives a copy. It is in the best failure domain, even if the copy has to wait for it;
 /// only a chunk with a single copy does not wait. Nodes with more free space are more likely.
-/// The choice is pseudorandom and depends on the chunk,
-/// so that a new leader tends to choose the same node as the previous one.
+/// The choice is pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
 fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> Result<NodeId, WaitReason> {
     let holders = chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
     let excluded: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, situation.now)).collect();

@@ -12,13 +12,13 @@ use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::{NodeId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of copies that each chunk should have in simulated clusters.
+/// The default number of copies in simulated clusters.
 const REPLICATION: usize = 3;
 
 #[derive(Default)]
 pub(super) struct RepairKeepsCopies {
-    /// The nodes that had a copy of each chunk at the last check.
-    holders: BTreeMap<RecordKey, BTreeSet<NodeId>>,
+    /// The nodes that had a copy of each chunk at the last check, and how many copies it needed then.
+    holders: BTreeMap<RecordKey, (BTreeSet<NodeId>, usize)>,
     /// The store and its generation for each node at the last check.
     stores: BTreeMap<NodeId, (StoreId, u32)>,
 }
@@ -36,18 +36,20 @@ impl Invariant for RepairKeepsCopies {
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
             let now: BTreeSet<NodeId> = known.holders.iter().copied().collect();
-            if let Some(before) = self.holders.get(&key) {
+            let needs =
+                state.tables.files.get(&key.chunk.blob.file).map_or(REPLICATION, |file| file.replication.into());
+            if let Some((before, needed)) = self.holders.get(&key) {
                 // A node with a new store has lost its old copy, even if it has received a new copy since then.
                 let is_destroyed = |node: &&NodeId| {
                     self.stores.get(node) != stores.get(node)
                         || !now.contains(node) && evidence.truth.destroyed.contains(**node, &key)
                 };
                 let destroyed = before.iter().filter(is_destroyed).count();
-                if now.len() + destroyed < before.len().min(REPLICATION) {
+                if now.len() + destroyed < before.len().min(needs).min(*needed) {
                     return Err(format!("chunk {key} was on storage nodes {before:?}, and is only on {now:?}"));
                 }
             }
-            holders.insert(key, now);
+            holders.insert(key, (now, needs));
         }
         (self.holders, self.stores) = (holders, stores);
         Ok(self.holders.len() as u64)

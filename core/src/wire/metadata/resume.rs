@@ -23,7 +23,7 @@ pub struct ResumeUpload {
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; the default of the cluster if absent.
+    /// The number of copies of each chunk; that of the directory or cluster if absent.
     pub replication: Option<u8>,
     /// Whether the upload can replace an existing file, as in [`CreateFile`](super::CreateFile).
     pub replace: Replace,

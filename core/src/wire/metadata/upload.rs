@@ -18,7 +18,7 @@ pub struct CreateFile {
     pub name: FileName,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; the default of the cluster if absent.
+    /// The number of copies of each chunk; that of the directory or cluster if absent.
     pub replication: Option<u8>,
     /// The size of the file in bytes, if known. An empty file needs no storage nodes.
     pub size_hint: Option<u64>,

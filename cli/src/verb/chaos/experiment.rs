@@ -15,7 +15,7 @@ use dfs_core::id::{GroupIndex, NodeName, Role};
 use dfs_core::meta::CopyChange;
 use dfs_core::repair::WaitReason;
 use dfs_core::settings::write_quorum;
-use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, ReceiptFilter};
+use dfs_core::wire::metadata::{ClusterSummary, Health, NodeMode, ReceiptFilter, UnhealthyNode};
 use dfs_nodes::fault::NodeFault;
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
@@ -227,7 +227,7 @@ impl<'a> Experiments<'a> {
         sleep(POLL).await;
         self.check_running()?;
         let (status, node) = (self.client.status().await?, watch.result.node);
-        if is_troubled(&status, node) && !is_troubled(&watch.status, node)
+        if trouble(&status, node) > trouble(&watch.status, node)
             || watch.result.was_leader && status.leader.node != node.id
         {
             watch.result.detected.get_or_insert(watch.began.elapsed());
@@ -323,17 +323,25 @@ fn refuse(why: String, hint: &str) -> Result<(), Failure> {
     Err(Failure::new(Exit::Refused, why).hint(hint))
 }
 
-fn is_troubled(status: &ClusterSummary, name: NodeName) -> bool {
-    status.storage_troubled.iter().any(|node| NodeName::storage(node.address.node) == name)
-        || status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name)
+/// Returns 0 if the leader knows of no trouble with a node, 1 if the node is only slow, and otherwise 2.
+fn trouble(status: &ClusterSummary, name: NodeName) -> u8 {
+    match status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name) {
+        Some(node) => {
+            if is_in_service(node) {
+                1
+            } else {
+                2
+            }
+        }
+        None => 2 * u8::from(status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name)),
+    }
 }
 
 /// Returns true if all nodes are in service. They may be slow.
 fn is_whole(status: &ClusterSummary) -> bool {
-    status.metadata_troubled.is_empty()
-        && status.storage_troubled.iter().all(|node| {
-            (node.health, node.mode) == (Health::Alive, NodeMode::Active)
-                && !node.refuses_chunks
-                && node.unreachable.is_none()
-        })
+    status.metadata_troubled.is_empty() && status.storage_troubled.iter().all(is_in_service)
+}
+
+fn is_in_service(node: &UnhealthyNode) -> bool {
+    (node.health, node.mode) == (Health::Alive, NodeMode::Active) && !node.refuses_chunks && node.unreachable.is_none()
 }

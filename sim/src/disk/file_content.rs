@@ -210,7 +210,9 @@ impl FileContent {
     /// Fills a range of bytes with zeroes and frees its space. The range must consist of whole pages.
     pub fn deallocate(&mut self, offset: u64, length: u64) {
         let (first, end) = page_range(offset, length);
-        let pages: Vec<u64> = self.written.range(first..end).map(|(number, _)| number).collect();
+        // After a failed fsync, pages that were freed before are still on the disk.
+        let pages: Vec<u64> =
+            self.written.range(first..end).chain(self.synced.range(first..end)).map(|(number, _)| number).collect();
         for number in pages {
             self.written.remove(number);
             self.dirty.insert(number);
@@ -263,4 +265,21 @@ fn page_or_zeroes(pages: &PageMap, number: u64) -> &FilePage {
 fn page_range(offset: u64, length: u64) -> (u64, u64) {
     let first = offset / PAGE_BYTES;
     (first, if length == 0 { first } else { offset.saturating_add(length).div_ceil(PAGE_BYTES) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_that_is_freed_again_after_a_failed_fsync_stays_free() {
+        let (mut file, mut read) = (FileContent::default(), [1]);
+        file.write(0, &[7]);
+        file.sync();
+        file.deallocate(0, PAGE_BYTES);
+        file.forget_dirty();
+        file.deallocate(0, PAGE_BYTES);
+        file.sync();
+        assert_eq!((file.read_durable(0, &mut read), read), (1, [0]));
+    }
 }

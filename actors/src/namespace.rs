@@ -33,10 +33,10 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
-    DeleteFile, DeleteFiles, ExplainChunks, FindReceipts, ForwardRequest, ListDeleted, ListEvents, ListExtents,
-    ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MoveName, NodeHistory,
-    OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetNodeMode, SetReplication,
-    ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+    DeleteFile, DeleteFiles, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted, ListEvents,
+    ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MoveName,
+    NodeHistory, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetAttributes,
+    SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_transport::endpoint::InboundRequest;
@@ -151,6 +151,10 @@ impl NamespaceArguments {
             MakeDirectory::METHOD => respond(inbound, |request: MakeDirectory, _| raft.write(request)).await,
             RemoveDirectory::METHOD => respond(inbound, |request: RemoveDirectory, _| raft.write(request)).await,
             CopyFile::METHOD => respond(inbound, |request: CopyFile, _| raft.write(request)).await,
+            SetAttributes::METHOD => respond(inbound, |request: SetAttributes, _| raft.write(request)).await,
+            FindEntry::METHOD => {
+                respond(inbound, |FindEntry { name }, _| raft.read(move |view| meta::find_entry(view, &name))).await;
+            }
             ListExtents::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::list_extents(view, &request))).await;
             }

@@ -110,7 +110,18 @@ pub mod tests {
         let attributes = dfs_core::time::WallTime(0).into();
         let (file_id, name) = (dfs_core::id::FileId(1), dfs_core::name::FileName::new("a").unwrap());
         let chunk_size = dfs_core::unit::ChunkSize::default();
-        let info = FileInfo { file: file_id, name, size: 1, chunk_size, replication: 3, attributes, extents: 2 };
+        let info = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
+            file: file_id,
+            name,
+            size: 1,
+            chunk_size,
+            replication: 3,
+            attributes,
+            extents: 2,
+        };
         assert_documented("append", &[file(&info)]);
     }
 

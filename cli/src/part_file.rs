@@ -405,6 +405,9 @@ mod tests {
 
     fn version(id: u64) -> FileInfo {
         FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(id),
             name: FileName::new("out").unwrap(),
             size: 200_000,

@@ -1,10 +1,11 @@
 //! The [`Client`], through which a program uses one cluster.
 
 mod administration;
+mod editing;
 
 use crate::cluster::ClusterFile;
 use crate::copying::{self, CopiedFiles};
-use crate::download::{self, DownloadRequest, FileReader};
+use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
 use crate::error::{ClientError, Subject};
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
@@ -24,8 +25,8 @@ use dfs_core::time::ClusterTime;
 use dfs_core::wire::metadata::{
     CopyFile, DeleteFile, DeleteFiles, DeletedPage, DescribeNode, EntryPage, ExtentList, FileAttributes, FileInfo,
     FileTarget, GroupPage, Leadership, ListDeleted, ListEntry, ListExtents, ListFiles, ListLevel, ListUploads,
-    LocateGroups, MakeDirectory, MetadataNodeInfo, MoveName, MovedName, NodeDescription, OpenFile, OpenedFile,
-    RemoveDirectory, Replace, Splice, StatFile, StorageNodeInfo, UploadList,
+    LocateGroups, MakeDirectory, MetadataNodeInfo, MovedName, NodeDescription, OpenFile, OpenedFile, RemoveDirectory,
+    Replace, Splice, StatFile, StorageNodeInfo, UploadList,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -172,7 +173,13 @@ impl Client {
         };
         let offset = first.min(file.size);
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
-        Ok(FileReader::new(Arc::clone(&self.0), file, locations, span, &DownloadRequest::default()))
+        Ok(FileReader::new(
+            Arc::clone(&self.0),
+            FileSnapshot::new(file),
+            locations,
+            vec![span],
+            &DownloadRequest::default(),
+        ))
     }
 
     /// Creates a file with the bytes of `source`. The file becomes visible under its name once a majority of the copies
@@ -189,7 +196,7 @@ impl Client {
     /// # Errors
     /// The requested range begins beyond the end of the file.
     pub fn download(&self, file: &FileInfo, request: &DownloadRequest) -> Result<FileReader, ClientError> {
-        Ok(FileReader::new(Arc::clone(&self.0), file.clone(), GroupPage::default(), request.span(file)?, request))
+        Ok(self.read_snapshot(FileSnapshot::new(file.clone()), vec![request.span(file)?], request))
     }
 
     /// Looks up a file and starts to read it, like [`Client::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
@@ -197,7 +204,7 @@ impl Client {
     pub async fn open(&self, target: FileTarget, request: &DownloadRequest) -> Result<FileReader, ClientError> {
         let OpenedFile { file, locations } = self.look_up(target).await?;
         let span = request.span(&file)?;
-        Ok(FileReader::new(Arc::clone(&self.0), file, locations, span, request))
+        Ok(FileReader::new(Arc::clone(&self.0), FileSnapshot::new(file), locations, vec![span], request))
     }
 
     async fn look_up(&self, target: FileTarget) -> Result<OpenedFile, ClientError> {
@@ -320,7 +327,7 @@ impl Client {
         attributes: impl Into<FileAttributes>,
     ) -> Result<(), ClientError> {
         let (request, first_tried) = self.new_request().await?;
-        let request = MakeDirectory { request, first_tried, name, attributes: attributes.into() };
+        let request = MakeDirectory { request, first_tried, name, attributes: attributes.into(), is_exclusive: false };
         self.0.leader.ask(&request, Subject::Upload(&request.name)).await
     }
 
@@ -341,9 +348,7 @@ impl Client {
     /// # Errors
     /// `from` does not exist, `to` already exists, or `to` is not allowed as a name.
     pub async fn move_name(&self, from: FileName, to: FileName) -> Result<MovedName, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let request = MoveName { request, first_tried, from, to };
-        self.0.leader.ask(&request, Subject::Move { from: &request.from, to: &request.to }).await
+        self.rename(from, to, false).await
     }
 
     /// Copies a file. No data is transferred: both files use the same chunks. `replace` is [`Replace::Never`] or
@@ -397,9 +402,10 @@ impl Client {
         content: impl AsyncRead + Send + Unpin,
     ) -> Result<FileInfo, ClientError> {
         let length = range.end.checked_sub(range.start).ok_or(ClientError::Refused(Refusal::Malformed))?;
-        let has_room = file.extents + 2 <= EXTENTS_MAX;
-        let version = if has_room { file.file } else { upload::merge(&self.0, file).await?.file };
-        let splice = Splice { version, offset: range.start, length };
+        let snapshot = FileSnapshot::new(file.clone());
+        let has_room = snapshot.extents(&self.0).await?.len() + 2 <= EXTENTS_MAX as usize;
+        let version = if has_room { file.file } else { upload::merge(&self.0, snapshot).await?.file };
+        let splice = Splice { version, edits: file.lineage.edits, offset: range.start, length };
         let attributes = FileAttributes { modified: self.0.world.wall_clock.now().into(), ..file.attributes };
         let request = UploadRequest {
             chunk_size: file.chunk_size,
@@ -420,7 +426,7 @@ impl Client {
     /// # Errors
     /// This version of the file does not exist.
     pub async fn extents(&self, file: FileId) -> Result<ExtentList, ClientError> {
-        self.0.leader.ask(&ListExtents { file }, Subject::Version(file)).await
+        self.0.leader.ask(&ListExtents { file, extents: None }, Subject::Version(file)).await
     }
 
     /// Returns which storage nodes hold the chunks of one version of a file, one page at a time. The page begins with

@@ -16,6 +16,7 @@ mod replicas;
 mod segment;
 
 pub(crate) use prefix::verified_prefix;
+pub use segment::FileSnapshot;
 
 use crate::client::{Inner, PARALLEL_DEFAULT, PARALLEL_MAX};
 use crate::error::ClientError;
@@ -90,7 +91,7 @@ type Piece = Result<(Bytes, MemoryPermit), ClientError>;
 /// ahead within bounded memory, waits for a slow caller, and stops when it is dropped.
 #[derive(Debug)]
 pub struct FileReader {
-    file: FileInfo,
+    file: Arc<FileSnapshot>,
     remaining: u64,
     pieces: mpsc::Receiver<Piece>,
     /// The remaining bytes of a piece that the caller has read only in part.
@@ -101,12 +102,12 @@ pub struct FileReader {
 }
 
 impl FileReader {
-    /// Starts to read the range `span` of a file in a background task.
+    /// Starts to read ranges of a file in a background task.
     pub(crate) fn new(
         client: Arc<Inner>,
-        file: FileInfo,
+        file: Arc<FileSnapshot>,
         known: GroupPage,
-        span: FileSpan,
+        spans: Vec<FileSpan>,
         request: &DownloadRequest,
     ) -> FileReader {
         let parallel = request.parallel.clamp(1, PARALLEL_MAX);
@@ -114,19 +115,20 @@ impl FileReader {
         // storage node look slow.
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let (scope, info, memory) = (client.world.scope.clone(), file.clone(), request.memory.clone());
+        let remaining = spans.iter().map(|span| span.length).sum();
         let task = scope.spawn(async move {
-            if let Err(error) = read_span(&client, &info, known, span, (parallel, memory), &sender).await {
+            if let Err(error) = read_spans(&client, &info, known, &spans, (parallel, memory), &sender).await {
                 // Sending fails only if the reader was dropped.
                 let _ = sender.send(Err(error)).await;
             }
         });
-        FileReader { file, remaining: span.length, pieces, rest: Bytes::new(), memory: None, _task: task.owned() }
+        FileReader { file, remaining, pieces, rest: Bytes::new(), memory: None, _task: task.owned() }
     }
 
     /// Returns the metadata of the file that is being read.
     #[must_use]
     pub fn file(&self) -> &FileInfo {
-        &self.file
+        &self.file.info
     }
 
     /// Returns the number of bytes that have not been delivered to the caller yet.
@@ -141,7 +143,12 @@ impl FileReader {
     /// No replica of a chunk can be read, or the file was deleted too long ago. All bytes that were delivered before are
     /// correct.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        poll_fn(|cx| self.poll_piece(cx)).await
+        self.next_up_to(usize::MAX).await
+    }
+
+    /// Like [`FileReader::next`], but returns at most `max` bytes.
+    pub async fn next_up_to(&mut self, max: usize) -> Result<Option<Bytes>, ClientError> {
+        poll_fn(|cx| self.poll_piece(cx, max)).await
     }
 
     /// Reads all remaining bytes into memory.
@@ -156,7 +163,7 @@ impl FileReader {
         Ok(content)
     }
 
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ClientError>> {
+    fn poll_piece(&mut self, cx: &mut Context<'_>, max: usize) -> Poll<Result<Option<Bytes>, ClientError>> {
         if self.rest.is_empty() {
             self.memory = None;
             if self.remaining == 0 {
@@ -166,7 +173,7 @@ impl FileReader {
             self.rest = bytes;
             self.memory = Some(memory);
         }
-        let piece = std::mem::take(&mut self.rest);
+        let piece = if max < self.rest.len() { self.rest.split_to(max) } else { std::mem::take(&mut self.rest) };
         self.remaining -= piece.len() as u64;
         Poll::Ready(Ok(Some(piece)))
     }
@@ -174,30 +181,39 @@ impl FileReader {
 
 impl AsyncRead for FileReader {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if let Some(mut piece) = ready!(self.poll_piece(cx)).map_err(io::Error::other)? {
-            buffer.put_slice(&piece.split_to(piece.len().min(buffer.remaining())));
-            self.remaining += piece.len() as u64;
-            self.rest = piece;
+        if let Some(piece) = ready!(self.poll_piece(cx, buffer.remaining())).map_err(io::Error::other)? {
+            buffer.put_slice(&piece);
         }
         Poll::Ready(Ok(()))
     }
 }
 
-/// Reads the chunks that contain the range `span`, several at once, and sends them to `pieces` in order.
-async fn read_span(
+/// Reads the chunks that contain the ranges `spans`, several at once, and sends them to `pieces` in order.
+async fn read_spans(
     client: &Inner,
-    info: &FileInfo,
+    file: &FileSnapshot,
     known: GroupPage,
-    span: FileSpan,
+    spans: &[FileSpan],
     (parallel, memory): (usize, Option<TransferMemory>),
     pieces: &mpsc::Sender<Piece>,
 ) -> Result<(), ClientError> {
-    let segments = segments(client, info, span).await?;
-    let chunk_size = segments.iter().map(|segment| segment.chunk_size).max_by_key(|size| size.bytes());
+    let (info, extents) = (&file.info, file.extents(client).await?);
+    let chunk_size = extents.iter().map(|extent| extent.chunk_size).max_by_key(|size| size.bytes());
     let budget = MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(memory.as_ref());
     let mut known = Locations::of_only_group(info.file, known)?;
     let mut reads = FuturesOrdered::new();
-    for Segment { content, content_size, chunk_size, span } in segments {
+    let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
+    for segment in segments {
+        let (content, content_size, chunk_size, span) = match segment {
+            Segment::Uploaded { content, content_size, chunk_size, span } => (content, content_size, chunk_size, span),
+            Segment::Hole(length) => {
+                while !reads.is_empty() {
+                    hand_on(&mut reads, pieces).await?;
+                }
+                send_zeros(length, &budget, pieces).await?;
+                continue;
+            }
+        };
         // Fails before the first read if the file has too many chunks.
         let last = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
         let mut page = LocationPage { number: u32::MAX, content, first: GroupIndex(0), cell: Arc::default() };
@@ -234,6 +250,15 @@ async fn read_span(
     }
     while !reads.is_empty() {
         hand_on(&mut reads, pieces).await?;
+    }
+    Ok(())
+}
+
+async fn send_zeros(length: u64, budget: &MemoryBudget, pieces: &mpsc::Sender<Piece>) -> Result<(), ClientError> {
+    static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+    for offset in (0..length).step_by(ZEROS.len()) {
+        let zeros = &ZEROS[..(length - offset).min(BLOCK_BYTES.into()) as usize];
+        let _ = pieces.send(Ok((Bytes::from_static(zeros), budget.take(zeros.len()).await?))).await;
     }
     Ok(())
 }

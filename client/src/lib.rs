@@ -50,7 +50,7 @@ mod verification;
 
 pub use client::{Client, ClusterNodes};
 pub use copying::CopiedFiles;
-pub use download::{DownloadRequest, FileReader};
+pub use download::{DownloadRequest, FileReader, FileSnapshot};
 pub use error::{ClientError, ErrorKind, TransferFailure};
 pub use listing::Listing;
 pub use memory::TransferMemory;
@@ -59,7 +59,7 @@ pub use removal::Removal;
 pub use restoring::Restoration;
 pub use settings::ClientSettings;
 pub use source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
-pub use upload::{Resume, UploadRequest};
+pub use upload::{Resume, StagedUpload, UploadRequest};
 pub use verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 
 pub use dfs_core::name::FileName;

@@ -70,6 +70,9 @@ pub(crate) async fn restore_all(
             if done.stopped.is_some() {
                 break;
             }
+            if reason == RemovalReason::Edited {
+                continue;
+            }
             // The latest version of a name comes first. If it was replaced, its successor was moved or still exists.
             let is_latest = last_name.as_ref() != Some(&info.name);
             last_name = Some(info.name.clone());

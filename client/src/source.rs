@@ -128,7 +128,12 @@ impl FileSource {
     /// modification times.
     #[must_use]
     pub fn attributes(&self) -> Option<FileAttributes> {
-        Some(FileAttributes { modified: self.modified?.into(), mode: Some(self.mode.into()), is_link: false })
+        Some(FileAttributes {
+            modified: self.modified?.into(),
+            mode: Some(self.mode.into()),
+            is_link: false,
+            owner: None,
+        })
     }
 
     fn changed(&self) -> io::Error {

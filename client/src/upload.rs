@@ -21,10 +21,12 @@ mod report;
 mod request;
 mod resume_state;
 mod small_file;
+mod staged;
 mod transfer;
 
-pub(crate) use merge::merge;
+pub(crate) use merge::{make_room, merge};
 pub use request::{Resume, UploadRequest};
+pub use staged::StagedUpload;
 
 use crate::client::{Inner, PARALLEL_MAX};
 use crate::error::{ClientError, Subject, TransferFailure};
@@ -46,8 +48,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use plan::{ChunkWrite, UploadPlan, UploadStep, UploadTimeouts};
 use reaction::Reaction;
 use resume_state::{InterruptedUpload, ResumeState};
+use staged::CommitRequest;
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
+use std::future::{Future, pending, ready};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -61,6 +64,37 @@ pub(crate) async fn upload<S: Source>(
     source: S,
     request: UploadRequest<'_>,
 ) -> Result<FileInfo, ClientError> {
+    let request = &request;
+    let commit = |staged: StagedUpload| async move {
+        loop {
+            match staged.clone().commit(client, None).await {
+                Err(ClientError::Refused(Refusal::TooManyExtents)) if request.replace == Replace::Append => {
+                    make_room(client, &request.name).await?;
+                }
+                committed => return committed,
+            }
+        }
+    };
+    send(client, source, request, commit).await
+}
+
+/// Uploads the bytes of `source` for an edit. Implements [`Client::stage`](crate::Client::stage).
+pub(crate) async fn stage<S: Source>(
+    client: &Arc<Inner>,
+    source: S,
+    request: UploadRequest<'_>,
+) -> Result<StagedUpload, ClientError> {
+    let request = UploadRequest { replace: Replace::Edit, resume: Resume::Never, ..request };
+    send(client, source, &request, |staged| ready(Ok(staged))).await
+}
+
+/// Makes the bytes of `source` durable, and then calls `finish`.
+async fn send<S: Source, T, F: Future<Output = Result<T, ClientError>>>(
+    client: &Arc<Inner>,
+    source: S,
+    request: &UploadRequest<'_>,
+    finish: impl Fn(StagedUpload) -> F,
+) -> Result<T, ClientError> {
     let progress = request.progress;
     let parallel = request.parallel.clamp(1, PARALLEL_MAX);
     let said = source.size();
@@ -82,19 +116,21 @@ pub(crate) async fn upload<S: Source>(
         node_first: settings.write_patience.min(settings.stall_timeout),
         node_max: settings.stall_timeout,
     };
-    let is_small = small_file::is_small(&request, said, first.as_ref());
+    let is_small = small_file::is_small(request, said, first.as_ref());
     if is_small {
         if said.is_some() && first.is_some() {
             // Fails if the source has more bytes than it said.
             chunker.next().await?;
         }
-        if let Some(stored) = small_file::upload(client, &request, first.as_ref(), patience.node_first).await? {
-            progress.advanced(stored.size);
-            return Ok(stored);
+        if let Some(staged) = small_file::stage(client, request, first.as_ref(), patience.node_first).await? {
+            match finish(staged).await {
+                Err(error) if error.needs_new_upload() => {}
+                finished => return finished.inspect(|_| progress.advanced(chunker.given())),
+            }
         }
     }
     let checksum = first.as_ref().map(|chunk| chunk.sums.checksum());
-    let opened = OpenedUpload::new(client, &request, (said, checksum), size_hint).await?;
+    let opened = OpenedUpload::new(client, request, (said, checksum), size_hint).await?;
     let OpenedUpload { file, nonce, first_group, resume_state, interrupted } = opened;
     let resume_state = Arc::new(resume_state);
 
@@ -122,15 +158,8 @@ pub(crate) async fn upload<S: Source>(
     let mut run = RunningUpload::new(client, plan, &request.name, progress);
     tokio::try_join!(feeding, run.drive(fed))?;
     let reports = run.plan.take_last_reports();
-    let commit = CommitFile { file, nonce, size: feed.given(), reports };
-    loop {
-        match client.leader.ask(&commit, Subject::Upload(&request.name)).await {
-            Err(ClientError::Refused(Refusal::TooManyExtents)) if request.replace == Replace::Append => {
-                merge::make_room(client, &request.name).await?;
-            }
-            committed => return committed,
-        }
-    }
+    let commit = CommitFile { file, nonce, size: feed.given(), reports, edit: None };
+    finish(StagedUpload(CommitRequest::Large(request.name.clone(), commit))).await
 }
 
 /// An upload that the metadata leader has created or resumed.

@@ -16,6 +16,7 @@ pub mod limit;
 pub mod liveness;
 pub mod location;
 pub mod mask;
+pub mod merge;
 pub mod meta;
 pub mod name;
 pub mod placement;

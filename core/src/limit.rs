@@ -38,7 +38,11 @@ pub const LIST_PAGE_MAX: usize = 1000;
 /// Maximum size of one page of a file listing, in bytes. A page always has room for at least one entry.
 pub const LIST_PAGE_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of extents of a file. The client library joins some of them before the file gets more.
-pub const EXTENTS_MAX: u32 = 1000;
+pub const EXTENTS_MAX: u32 = 4096;
+/// Maximum size that an edit can give a file, in bytes: 256 TiB.
+pub const EDITED_FILE_BYTES_MAX: u64 = 1 << 48;
+/// Maximum size of all extended attributes of a file or directory, with their names, in bytes. The same as in ext4.
+pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 4096;
 /// Maximum number of chunk groups in one page of a file's chunk locations.
 pub const LOCATE_PAGE_MAX: usize = 64;
 /// Maximum number of storage nodes with problems that a cluster summary lists.
@@ -314,6 +318,7 @@ const _: () = {
     assert!(STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS < REQUEST_KEPT_MS / 2);
     // Pages of names and pages of checksums fit into one message.
     assert!(COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * (NAME_BYTES_MAX + 64) < MESSAGE_BYTES_MAX);
+    assert!(2 * EXTENTS_MAX as usize * 64 < MESSAGE_BYTES_MAX, "each extent can split another one");
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);
 };

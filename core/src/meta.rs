@@ -25,7 +25,7 @@
 //! | repair needs | kind of repair, file, group: the group needs this repair (`group_index`) | empty |
 //! | receipts | number | the result of a repair order (`receipt`) |
 //! | events | number | a decision of the leader or an operator (`event`) |
-//! | extents | file, offset | a range of uploaded bytes (`extent`) |
+//! | extents | file, number | a range of uploaded bytes, or a hole (`extent`) |
 //! | uses | content, file: the file has extents of what was uploaded for `content` | empty |
 //! | unused | time, file: the file version has had no name since then | empty |
 //! | removed | name, time, file: the file version had this name, and was deleted or replaced then (`removal`) | empty |
@@ -44,10 +44,12 @@
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
 
+mod attribute;
 mod command;
 mod copies;
 mod copy_count;
 mod directory;
+mod edit;
 mod error;
 mod event;
 mod extent;
@@ -58,6 +60,7 @@ mod group_index;
 pub mod inspect;
 mod inventory;
 mod key;
+mod layout;
 mod level;
 mod listing;
 mod membership;
@@ -102,7 +105,7 @@ pub use group_index::{scan_groups, unindexed_groups};
 pub use inventory::check_inventory;
 /// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
 pub use key::TOKEN_SECRET as SECRET_KEY;
-pub use level::list_level;
+pub use level::{find_entry, list_level};
 pub use listing::list;
 pub use open_upload::list_uploads;
 pub use proof::{check_reports, confirmed_copies, confirmed_receipts};

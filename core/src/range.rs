@@ -8,7 +8,9 @@
 
 use crate::limit::BLOCK_BYTES;
 use crate::unit::ChunkSize;
+use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 /// A byte range as the user wrote it, before the size of the file is known.
@@ -41,7 +43,7 @@ pub struct BeyondEnd {
 }
 
 /// Consecutive bytes of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSpan {
     /// Offset of the first byte in the file.
     pub offset: u64,
@@ -116,7 +118,19 @@ impl fmt::Display for ByteRange {
     }
 }
 
+impl From<Range<u64>> for FileSpan {
+    fn from(range: Range<u64>) -> FileSpan {
+        FileSpan { offset: range.start, length: range.end.saturating_sub(range.start) }
+    }
+}
+
 impl FileSpan {
+    /// Returns the offsets of the bytes.
+    #[must_use]
+    pub fn range(self) -> Range<u64> {
+        self.offset..self.end()
+    }
+
     /// Returns the offset just after the last byte of the span.
     #[must_use]
     pub fn end(self) -> u64 {

@@ -86,6 +86,7 @@ impl UploadAttempt {
 /// Returns the attributes of the file with this content. The modification time identifies the content.
 fn attributes_of(id: ContentId) -> FileAttributes {
     FileAttributes {
+        owner: None,
         modified: FileTime(id.cast_signed()),
         mode: u32::try_from(id % 512).ok().map(Into::into),
         is_link: id.is_multiple_of(2),
@@ -279,6 +280,9 @@ mod tests {
 
     fn info(attempt: &UploadAttempt, file: u64) -> FileInfo {
         FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(file),
             name: attempt.name.clone(),
             size: attempt.content.length,

@@ -126,7 +126,7 @@ impl ChunkWriter {
         let ChunkWritten { checksum, holders, proofs } = written;
         let chunk = ChunkReport { index, length, checksum, holders, proofs };
         let reports = vec![GroupReport { group: GroupIndex(0), epoch: self.placement.epoch, chunks: vec![chunk] }];
-        let commit = CommitFile { file: self.file, nonce: self.nonce, size: length.into(), reports };
+        let commit = CommitFile { edit: None, file: self.file, nonce: self.nonce, size: length.into(), reports };
         self.peer.call(&self.metadata, &commit).await.expect("a file");
         let locate = LocateGroups { file: self.file, content: self.file, first: GroupIndex(0), limit: 1 };
         let page = self.peer.call(&self.metadata, &locate).await.expect("its location");

@@ -57,7 +57,10 @@ async fn create_files(cluster: &Cluster) {
                 replace: Replace::Never,
             };
             let file = creator.call(&metadata, &create).await.expect("an upload").file;
-            creator.call(&metadata, &CommitFile { file, nonce, size: 0, reports: Vec::new() }).await.expect("a file");
+            creator
+                .call(&metadata, &CommitFile { edit: None, file, nonce, size: 0, reports: Vec::new() })
+                .await
+                .expect("a file");
         });
     }
     while let Some(made) = creating.join_next().await {

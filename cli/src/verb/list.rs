@@ -223,6 +223,9 @@ mod tests {
     #[test]
     fn files_and_directories_are_listed_with_their_names_last() {
         let file = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(7),
             name: FileName::new("photos/cat.jpg").unwrap(),
             size: (4 << 20) + 1,
@@ -232,7 +235,7 @@ mod tests {
             extents: 0,
         };
         let name = FileName::new("photos/2026").unwrap();
-        let directory = DirectoryInfo { name, entries: 3, attributes: None };
+        let directory = DirectoryInfo { extended: Default::default(), name, entries: 3, attributes: None };
         let entries = [ListEntry::Directory(directory), ListEntry::File(file)];
         assert_eq!(
             entry_table(&entries).to_string(),
@@ -249,6 +252,9 @@ mod tests {
     #[test]
     fn a_deleted_file_shows_for_how_long_it_can_be_restored() {
         let info = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(7),
             name: FileName::new("photos/cat.jpg").unwrap(),
             size: 2048,

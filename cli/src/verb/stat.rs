@@ -179,6 +179,9 @@ mod tests {
     #[test]
     fn a_group_shows_who_holds_which_chunk() {
         let file = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(7),
             name: FileName::new("a").unwrap(),
             size: (1 << 20) + (64 << 10),

@@ -4,7 +4,7 @@
 //! metadata leader has for it.
 
 use super::locations::Locations;
-use super::segment::{Segment, segments};
+use super::segment::{FileSnapshot, Segment, segments};
 use super::{CHUNKS_PER_PAGE, chunk_index};
 use crate::client::Inner;
 use crate::error::ClientError;
@@ -26,8 +26,9 @@ pub(crate) async fn verified_prefix<R: Read + Send + 'static>(
     mut copy: R,
 ) -> Result<u64, ClientError> {
     let mut verified = 0;
-    for segment in segments(client, file, FileSpan { offset: 0, length: file.size }).await? {
-        let Segment { content, content_size, chunk_size, span } = segment;
+    let snapshot = FileSnapshot::new(file.clone());
+    for segment in segments(snapshot.extents(client).await?, FileSpan { offset: 0, length: file.size }) {
+        let Segment::Uploaded { content, content_size, chunk_size, span } = segment else { break };
         let mut page: Option<(u32, Locations)> = None;
         for part in span.parts(chunk_size) {
             if part.length != chunk_size.chunk_length(content_size, part.index) {

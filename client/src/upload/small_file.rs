@@ -5,16 +5,16 @@
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
+use super::staged::{CommitRequest, StagedUpload};
 use super::transfer;
 use super::{Reaction, UploadRequest};
 use crate::client::Inner;
 use crate::error::{ClientError, Subject};
 use dfs_core::id::UploadNonce;
 use dfs_core::limit::SMALL_FILE_BYTES_MAX;
-use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
 use dfs_core::wire::metadata::{
-    ChunkReport, CreateFile, FileInfo, GroupPlacement, PrepareFile, PreparedFile, Replace, StoreFile,
+    ChunkReport, CreateFile, GroupPlacement, PrepareFile, PreparedFile, Replace, StoreFile,
 };
 use std::time::Duration;
 
@@ -23,17 +23,17 @@ pub(super) fn is_small(request: &UploadRequest<'_>, said: Option<u64>, first: Op
     let length = first.map_or(0, |chunk| chunk.sums.length);
     // A pipe has ended if it did not fill the chunk.
     let is_whole = said.map_or(length < request.chunk_size.bytes(), |said| said == length.into());
-    is_whole && length <= SMALL_FILE_BYTES_MAX && matches!(request.replace, Replace::Never | Replace::Any)
+    is_whole && length <= SMALL_FILE_BYTES_MAX && !matches!(request.replace, Replace::Seen | Replace::Splice(_))
 }
 
-/// Uploads a small file. Returns `None` if the file must be uploaded in the usual way. `patience` is how long the storage
+/// Sends a small file. Returns `None` if the file must be uploaded in the usual way. `patience` is how long the storage
 /// node may be silent.
-pub(super) async fn upload(
+pub(super) async fn stage(
     client: &Inner,
     request: &UploadRequest<'_>,
     chunk: Option<&Chunk>,
     patience: Duration,
-) -> Result<Option<FileInfo>, ClientError> {
+) -> Result<Option<StagedUpload>, ClientError> {
     let subject = Subject::Upload(&request.name);
     let create = CreateFile {
         nonce: UploadNonce(client.world.entropy.wide_number()),
@@ -54,12 +54,8 @@ pub(super) async fn upload(
         None => None,
     };
     let create = CreateFile { replication: Some(replication), ..create };
-    let store = StoreFile { create, placement, permit, chunk: report };
-    match client.leader.ask(&store, subject).await {
-        // After these answers, no other try of the request can succeed.
-        Err(ClientError::Refused(Refusal::TokenExpired | Refusal::CopiesLost)) => Ok(None),
-        stored => stored.map(Some),
-    }
+    let store = StoreFile { create, placement, permit, chunk: report, edit: None };
+    Ok(Some(StagedUpload(CommitRequest::Small(Box::new(store)))))
 }
 
 /// Sends the only chunk of a file once. Returns `None` if that fails.

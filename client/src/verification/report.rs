@@ -284,6 +284,9 @@ mod tests {
     #[test]
     fn a_report_lists_files_with_damaged_copies() {
         let info = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(1),
             name: FileName::new("a").unwrap(),
             size: 100,

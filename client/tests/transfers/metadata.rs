@@ -323,6 +323,9 @@ fn blob(file: FileId) -> BlobId {
 
 fn info(file: FileId, create: &CreateFile, size: u64) -> FileInfo {
     FileInfo {
+        extended: Default::default(),
+        lineage: Default::default(),
+        stored_bytes: 0,
         file,
         name: create.name.clone(),
         size,

@@ -8,8 +8,8 @@ use super::group::PlacedNode;
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
 use super::{
-    directory, event, extent, membership, receipt, reclaim, removal, rename, replication, report, request, resume,
-    small_file, surplus, upload,
+    attribute, directory, event, extent, membership, receipt, reclaim, removal, rename, replication, report, request,
+    resume, small_file, surplus, upload,
 };
 use crate::checksum::Digest;
 use crate::id::{BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, StoreId, UploadNonce};
@@ -23,9 +23,9 @@ use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::{DroppedCopies, InventoryRecord, LateReport, Receipt};
 use crate::wire::metadata::{
-    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, Event,
-    FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, Replication, ResumeUpload, SetNodeMode,
-    SetReplication,
+    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, Edit, Event,
+    FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, Replication, ResumeUpload,
+    SetAttributes, SetNodeMode, SetReplication,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -110,6 +110,7 @@ commands! {
     SetNodeMode    => (),              membership::set_mode;
     SetReplication => Replication,     replication::set;
     RecordEvents   => (),              event::record;
+    SetAttributes  => (),              attribute::set;
 }
 
 /// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
@@ -185,6 +186,8 @@ pub struct StoreSmallFile {
     /// The only chunk of the file, and those nodes that have proved to the leader that they have it; absent if the file is
     /// empty.
     pub chunk: Option<ChunkReport>,
+    /// Where the bytes go, for an upload with `Replace::Edit`.
+    pub edit: Option<Box<Edit>>,
 }
 
 /// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
@@ -350,6 +353,7 @@ impl Command {
             Command::CopyFile(request) => (request.request, request.first_tried),
             Command::SetReplication(request) => (request.request, request.first_tried),
             Command::SetNodeMode(request) => (request.request, request.first_tried),
+            Command::SetAttributes(request) => (request.request, request.first_tried),
             _ => return self.run(tx),
         };
         match request::kept(tx, id, first_tried)? {
@@ -407,6 +411,9 @@ impl fmt::Display for Command {
             }
             Command::SetReplication(SetReplication { request, name, copies, .. }) => {
                 write!(f, "set the copies of {:?} to {copies:?} (request {request})", name.as_str())
+            }
+            Command::SetAttributes(request) => {
+                write!(f, "set attributes of {:?} (request {})", request.target, request.request)
             }
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::ResumeUpload(request) => {

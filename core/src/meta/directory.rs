@@ -14,6 +14,7 @@ use crate::wire::metadata::{MakeDirectory, RemoveDirectory};
 pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<(), MetadataError> {
     match tree::look(&tx.state, &request.name)? {
         NameLookup::Free => tree::create_directory(tx, &request.name, request.attributes),
+        NameLookup::Directory { .. } if request.is_exclusive => Err(Refusal::NameExists.into()),
         NameLookup::Directory { directory, .. } => {
             let own = key::directory(directory);
             let record: DirectoryRecord = read_referred(&tx.state, &own)?;

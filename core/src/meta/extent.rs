@@ -2,28 +2,28 @@
 //!
 //! The bytes that are uploaded for a file version are its *own content*, also if another file uses them. A file either
 //! has its own content as a whole, which is the usual case, or a list of extents. An extent is a range of the own content
-//! of any file version. Extents never refer to extents, and those of a file version never change; an append only adds one
-//! at the end.
+//! of any file version. Extents never refer to extents, and those of a file version never change; appends and edits in place
+//! add extents, which cover earlier ones. So a reader that knows their number keeps the bytes that it saw.
 //!
 //! The table of uses has a row for each content and each other file that has extents of it. So a content is still read
 //! and repaired after its own file was deleted.
 
 use super::error::{MetadataError, StateError};
 use super::record::{
-    AppendedContent, CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, OpenFile, damaged, read,
+    AppendedContent, CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, RevisionRecord, damaged, read,
     read_named, read_referred,
 };
 use super::removal::{self, RemovalGrace};
 use super::transaction::Transaction;
+use super::upload::CompleteUpload;
 use super::view::StateReader;
-use super::{key, tree, upload, version};
+use super::{key, layout, tree, upload, version};
 use crate::id::{FileId, UploadNonce};
 use crate::limit::EXTENTS_MAX;
-use crate::range::FileSpan;
 use crate::refusal::Refusal;
 use crate::repair::FileStatus;
 use crate::wire::metadata::{
-    CopyFile, Extent, ExtentList, FileInfo, FileTarget, ListExtents, RemovalReason, Replace, Splice,
+    CopyFile, Extent, ExtentList, FileInfo, FileTarget, Lineage, ListExtents, RemovalReason, Replace, Splice,
 };
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -31,123 +31,133 @@ use std::ops::Bound;
 /// Number of uses that are read at a time.
 const USES_PAGE: usize = 64;
 
-/// Returns the extents of a file version, in file order. Returns an error if there are not as many as recorded.
+/// Returns the extents of a committed file version, oldest first: all, or those of the revision that had `seen` extents.
 pub(super) fn extents(
     view: &dyn StateReader,
     file: FileId,
     record: &FileRecord,
-    size: u64,
-) -> Result<Vec<ExtentRecord>, StateError> {
-    let FileContent::Extents { count, .. } = record.content else {
-        let whole = ExtentRecord { content: file, from: 0, length: size };
-        return Ok(if size == 0 { Vec::new() } else { vec![whole] });
-    };
-    let (first, end) = (key::extent(file, 0), key::extent(file, u64::MAX));
-    let pairs = view.scan(Bound::Included(&first), Bound::Included(&end), count as usize)?;
+    seen: Option<u32>,
+) -> Result<Vec<ExtentRecord>, MetadataError> {
+    let present = record.revision(0).extents;
+    let count = seen.unwrap_or(present);
+    if count > present {
+        return Err(Refusal::NotFound.into());
+    }
+    if count == 0 {
+        return Ok(ExtentRecord::whole(file, 0, record.uploaded_bytes().unwrap_or(0)).into_iter().collect());
+    }
+    let (first, end) = (key::extent(file, 0), key::extent(file, count));
+    let pairs = view.scan(Bound::Included(&first), Bound::Excluded(&end), count as usize)?;
     if pairs.len() < count as usize {
         return Err(damaged::<ExtentRecord>(&first).into());
     }
     pairs.iter().map(|(key, value)| Ok(super::record::Record::from_bytes(key, value)?)).collect()
 }
 
-/// Returns the extents of the bytes `span` of a file with these extents.
-fn cut(extents: &[ExtentRecord], span: FileSpan) -> impl Iterator<Item = ExtentRecord> {
-    let mut next = 0;
-    extents.iter().filter_map(move |extent| {
-        let within = FileSpan { offset: next, length: extent.length };
-        next = within.end();
-        let part = within.overlap(span)?;
-        let from = extent.from + (part.offset - within.offset);
-        Some(ExtentRecord { content: extent.content, from, length: part.length })
-    })
+/// Writes extents after the `count` that a file version has. Returns their new number.
+fn put(tx: &mut Transaction<'_>, file: FileId, count: u32, extents: &[ExtentRecord]) -> Result<u32, Refusal> {
+    let total = u32::try_from(count as usize + extents.len()).ok().filter(|total| *total <= EXTENTS_MAX);
+    let total = total.ok_or(Refusal::TooManyExtents)?;
+    (count..).zip(extents).for_each(|(number, extent)| tx.put(key::extent(file, number), extent));
+    others(file, extents).into_iter().for_each(|used| tx.put(key::used_by(used, file), &()));
+    Ok(total)
 }
 
-/// Writes the extents of a new file version, for which `uploaded` bytes were uploaded. Returns its content and its size.
-fn write(
+/// Returns the contents of other versions that extents of `file` refer to.
+fn others(file: FileId, extents: &[ExtentRecord]) -> BTreeSet<FileId> {
+    extents.iter().filter_map(|extent| extent.content).filter(|used| *used != file).collect()
+}
+
+/// Writes the extents of a new file version of `size` bytes, for which `uploaded` bytes were uploaded. Returns its record.
+pub(super) fn write(
     tx: &mut Transaction<'_>,
-    file: FileId,
-    uploaded: u64,
+    (file, record): (FileId, FileRecord),
+    (uploaded, size): (u64, u64),
     extents: &[ExtentRecord],
-) -> Result<(FileContent, u64), MetadataError> {
-    let own = ExtentRecord { content: file, from: 0, length: uploaded };
-    if extents.is_empty() || extents == [own] {
-        return Ok((FileContent::Whole, uploaded));
+) -> Result<FileRecord, MetadataError> {
+    if size == uploaded && extents == ExtentRecord::whole(file, 0, size).as_slice() {
+        return Ok(FileRecord { content: FileContent::Whole, ..record });
     }
-    let count = u32::try_from(extents.len()).ok().filter(|count| *count <= EXTENTS_MAX);
-    let count = count.ok_or(Refusal::TooManyExtents)?;
-    let mut offset: u64 = 0;
-    for extent in extents {
-        tx.put(key::extent(file, offset), extent);
-        offset = offset.checked_add(extent.length).ok_or(Refusal::TooLarge)?;
+    // Without any extent, the file would look like one that was uploaded at once.
+    let hole = ExtentRecord::hole(0..size);
+    let count = put(tx, file, 0, if extents.is_empty() { hole.as_slice() } else { extents })?;
+    let mut stored = uploaded;
+    for used in others(file, extents) {
+        stored += read_referred::<FileRecord>(&tx.state, &key::file(used))?.uploaded_bytes().unwrap_or(0);
     }
-    let used: BTreeSet<FileId> = extents.iter().map(|extent| extent.content).filter(|used| *used != file).collect();
-    used.into_iter().for_each(|used| tx.put(key::used_by(used, file), &()));
-    Ok((FileContent::Extents { count, uploaded, first_size: offset }, offset))
+    let first = RevisionRecord { size, extents: count, edits: record.lineage.edits };
+    Ok(FileRecord { content: FileContent::Extents { count, uploaded, stored, first }, ..record })
 }
 
 /// Adds the content of a complete upload to the end of the file `target`.
-pub fn append(
+pub fn append(tx: &mut Transaction<'_>, upload: CompleteUpload, target: FileId) -> Result<FileInfo, MetadataError> {
+    let begin = read_named(&tx.state, target)?.1.size;
+    let size = begin.checked_add(upload.size).ok_or(Refusal::TooLarge)?;
+    let (added, modified) = (ExtentRecord::whole(upload.file, begin, upload.size), upload.record.attributes.modified);
+    add(tx, upload, target, (added.as_slice(), size), |grown| {
+        if added.is_some() {
+            grown.attributes.modified = modified;
+        }
+    })
+}
+
+/// Adds extents with the content of a complete upload to the file `target`, which then has `size` bytes. `change` updates the
+/// rest of its record.
+pub(super) fn add(
     tx: &mut Transaction<'_>,
-    (file, record, open): (FileId, FileRecord, OpenFile),
-    size: u64,
+    upload: CompleteUpload,
     target: FileId,
+    (added, size): (&[ExtentRecord], u64),
+    change: impl FnOnce(&mut FileRecord),
 ) -> Result<FileInfo, MetadataError> {
-    let (mut grown, mut committed) = read_named(&tx.state, target)?;
-    let begin = committed.size;
+    let (mut grown, committed) = read_named(&tx.state, target)?;
     if grown.attributes.is_link {
         return Err(Refusal::NameConflict.into());
     }
-    if size > 0 {
-        let (count, uploaded, first_size) = match grown.content {
-            FileContent::Extents { count, uploaded, first_size } => (count, uploaded, first_size),
-            FileContent::Whole if begin == 0 => (0, 0, 0),
+    let (upload, before) = (upload.raised_to(tx, target)?, committed.size);
+    if !added.is_empty() {
+        let (count, uploaded, stored) = match grown.content {
+            FileContent::Extents { count, uploaded, stored, .. } => (count, uploaded, stored),
             FileContent::Whole => {
-                tx.put(key::extent(target, 0), &ExtentRecord { content: target, from: 0, length: begin });
-                (1, begin, begin)
+                (put(tx, target, 0, ExtentRecord::whole(target, 0, before).as_slice())?, before, before)
             }
         };
-        if count >= EXTENTS_MAX {
-            return Err(Refusal::TooManyExtents.into());
-        }
-        committed.size = begin.checked_add(size).ok_or(Refusal::TooLarge)?;
-        tx.put(key::extent(target, begin), &ExtentRecord { content: file, from: 0, length: size });
-        tx.put(key::used_by(file, target), &());
-        grown.content = FileContent::Extents { count: count + 1, uploaded, first_size };
-        grown.attributes.modified = record.attributes.modified;
-        tx.counters.file_bytes = tx.counters.file_bytes.saturating_add(size);
-    } else {
-        tx.release(file);
+        let (count, first) = (put(tx, target, count, added)?, grown.first_revision(before));
+        grown.content = FileContent::Extents { count, uploaded, stored: stored + upload.size, first };
+        tx.counters.file_bytes = tx.counters.file_bytes.saturating_sub(before).saturating_add(size);
     }
-    let info = grown.info(target, open.name.clone(), committed.size);
-    let appended = AppendedContent { to: target, name: open.name, end: committed.size, size, nonce: open.nonce };
+    if upload.size == 0 {
+        tx.release(upload.file);
+    }
+    change(&mut grown);
+    let CompleteUpload { file, record, name, nonce, .. } = upload;
+    let info = grown.info(target, name.clone(), size);
+    let appended = AppendedContent { to: target, name, result: grown.revision(size), size: upload.size, nonce };
     tx.put(key::file(file), &FileRecord { state: FileState::Appended(appended), ..record });
-    tx.put(key::file(target), &FileRecord { state: FileState::Committed(committed), ..grown });
+    tx.put(
+        key::file(target),
+        &FileRecord { state: FileState::Committed(CommittedFile { size, ..committed }), ..grown },
+    );
     Ok(info)
 }
 
-/// Returns the result of an append that was committed before, for a repeated request.
+/// Returns the result of an append or an edit in place that was committed before, for a repeated request.
 pub fn appended(view: &dyn StateReader, appended: &AppendedContent) -> Result<FileInfo, MetadataError> {
     let grown: FileRecord = read(view, &key::file(appended.to))?.ok_or(Refusal::UploadGone)?;
-    Ok(grown.info(appended.to, appended.name.clone(), appended.end))
+    Ok(grown.info_at(appended.to, appended.name.clone(), appended.result))
 }
 
-/// Replaces a range of a file by the content of a complete upload. Writes the extents of the new version `file`, and
-/// returns its content and its size.
-pub fn splice(
-    tx: &mut Transaction<'_>,
-    file: FileId,
-    uploaded: u64,
-    splice: Splice,
-) -> Result<(FileContent, u64), MetadataError> {
-    let Splice { version, offset, length } = splice;
+/// Replaces a range of a file by the content of a complete upload, as a new version.
+pub fn splice(tx: &mut Transaction<'_>, upload: CompleteUpload, splice: Splice) -> Result<FileInfo, MetadataError> {
+    let Splice { version, offset, length, .. } = splice;
     let (old, CommittedFile { size, .. }) = read_named(&tx.state, version)?;
     let end = offset.checked_add(length).filter(|end| *end <= size).ok_or(Refusal::Malformed)?;
-    let known = extents(&tx.state, version, &old, size)?;
-    let inserted = (uploaded > 0).then_some(ExtentRecord { content: file, from: 0, length: uploaded });
-    let before = cut(&known, FileSpan { offset: 0, length: offset });
-    let after = cut(&known, FileSpan { offset: end, length: size - end });
-    let new: Vec<ExtentRecord> = before.chain(inserted).chain(after).collect();
-    write(tx, file, uploaded, &new)
+    let new_size = (size - length).checked_add(upload.size).ok_or(Refusal::TooLarge)?;
+    let known = layout::visible(&extents(&tx.state, version, &old, None)?);
+    let inserted = ExtentRecord::whole(upload.file, offset, upload.size);
+    let after = layout::cut(&known, end..size, offset + upload.size);
+    let new: Vec<ExtentRecord> = layout::cut(&known, 0..offset, 0).chain(inserted).chain(after).collect();
+    upload.following(tx, version, 1)?.publish(tx, (&new, new_size), Some((version, RemovalReason::Edited)))
 }
 
 /// Creates a file with the bytes of another one. Both use the same chunks.
@@ -163,10 +173,10 @@ pub fn copy(tx: &mut Transaction<'_>, request: &CopyFile) -> Result<FileInfo, Me
     }
     let claim = version::claim(&tx.state, &request.to, request.replace)?;
     let replaced = version::check(&tx.state, &request.to, claim)?;
-    let known = extents(&tx.state, source, &record, size)?;
+    let known = extents(&tx.state, source, &record, None)?;
+    let known = Some(layout::visible(&known)).filter(|visible| visible.len() <= EXTENTS_MAX as usize).unwrap_or(known);
     let file = tx.draw_file();
-    let (content, size) = write(tx, file, 0, &known)?;
-    let copied = FileRecord { random: 0, content, ..record };
+    let copied = write(tx, (file, FileRecord { random: 0, lineage: Lineage::default(), ..record }), (0, size), &known)?;
     let replaced = replaced.map(|replaced| (replaced, RemovalReason::Replaced));
     upload::publish(tx, (file, copied), request.to.clone(), (size, UploadNonce(request.request.0)), replaced)
 }
@@ -196,17 +206,8 @@ pub fn status_by_use(view: &dyn StateReader, content: FileId, grace: &RemovalGra
 /// Removes the extents of a file version that can no longer be restored. Returns the content of other versions that it
 /// used.
 pub fn remove(tx: &mut Transaction<'_>, file: FileId, record: &FileRecord) -> Result<BTreeSet<FileId>, MetadataError> {
-    let mut used = BTreeSet::new();
-    if record.content == FileContent::Whole {
-        return Ok(used);
-    }
-    let mut offset = 0;
-    for extent in extents(&tx.state, file, record, 0)? {
-        tx.delete(key::extent(file, offset));
-        offset += extent.length;
-        used.insert(extent.content);
-    }
-    used.remove(&file);
+    let used = others(file, &extents(&tx.state, file, record, None)?);
+    (0..record.revision(0).extents).for_each(|number| tx.delete(key::extent(file, number)));
     used.iter().for_each(|content| tx.delete(key::used_by(*content, file)));
     Ok(used)
 }
@@ -230,13 +231,22 @@ pub fn users(view: &dyn StateReader, content: FileId, first: FileId, limit: usiz
 /// [`Refusal::NotFound`] if there is no such file.
 pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<ExtentList, MetadataError> {
     let record: FileRecord = read(view, &key::file(request.file))?.ok_or(Refusal::NotFound)?;
-    let size = removal::readable_size(view, &record)?.ok_or(Refusal::NotFound)?;
+    removal::readable_size(view, &record)?.ok_or(Refusal::NotFound)?;
     let mut list = Vec::new();
-    for ExtentRecord { content, from, length } in extents(view, request.file, &record, size)? {
+    for ExtentRecord { span, content, from } in layout::visible(&extents(view, request.file, &record, request.extents)?)
+    {
+        let Some(content) = content else { continue };
         let own = key::file(content);
         let uploaded: FileRecord = read_referred(view, &own)?;
         let content_size = uploaded.uploaded_bytes().ok_or_else(|| damaged::<FileRecord>(&own))?;
-        list.push(Extent { content, content_size, chunk_size: uploaded.chunk_size, from, length });
+        list.push(Extent {
+            offset: span.offset,
+            content,
+            content_size,
+            chunk_size: uploaded.chunk_size,
+            from,
+            length: span.length,
+        });
     }
     Ok(ExtentList { extents: list })
 }

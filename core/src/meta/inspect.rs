@@ -15,7 +15,7 @@ use crate::wire::metadata::Event;
 pub use super::group::{GroupRecord, NodeCopies, PlacedNode, Placement};
 pub use super::record::{
     AppendedContent, ClusterRecord, CommittedFile, Counters, DirectoryRecord, ExtentRecord, FileContent, FileRecord,
-    FileState, FreedContent, NameClaim, OpenFile, RemovedFile, RequestRecord, ShortChunk,
+    FileState, FreedContent, NameClaim, OpenFile, RemovedFile, RequestRecord, RevisionRecord, ShortChunk,
 };
 pub use super::{NodeRecord, ReceiptRecord};
 
@@ -114,8 +114,8 @@ pub fn record(own: &[u8], value: &[u8]) -> Result<Option<StateRecord>, DamagedRe
             StateRecord::RepairNeed(need, file, group)
         }
         key::EXTENT => {
-            let (file, offset) = key::parse_pair(own).ok_or_else(|| foreign(own))?;
-            StateRecord::Extent(FileId(file), offset, read(own, value)?)
+            let (file, number) = key::parse_pair(own).ok_or_else(|| foreign(own))?;
+            StateRecord::Extent(FileId(file), number, read(own, value)?)
         }
         key::USED_BY => {
             let (content, file) = key::parse_used_by(own).ok_or_else(|| foreign(own))?;

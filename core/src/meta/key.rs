@@ -213,9 +213,9 @@ pub fn parse_receipt(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(key.strip_prefix(&[RECEIPT])?.try_into().ok()?))
 }
 
-/// Returns the key of the extent that begins at `offset` in a file version.
-pub fn extent(file: FileId, offset: u64) -> Vec<u8> {
-    pair(EXTENT, file.0, offset)
+/// Returns the key of an extent. The extents of a file version are numbered from zero, in the order in which they were added.
+pub fn extent(file: FileId, number: u32) -> Vec<u8> {
+    pair(EXTENT, file.0, number.into())
 }
 
 /// Returns the key which states that the file version `file` has extents of what was uploaded for `content`. The newest

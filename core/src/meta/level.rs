@@ -5,12 +5,24 @@ use super::key;
 use super::listing::{directory_info, info};
 use super::page::{PageBudget, PairScan};
 use super::record::{Record, damaged};
-use super::tree::directory_at;
+use super::tree::{NameLookup, directory_at, look};
 use super::view::StateReader;
 use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
+use crate::name::FileName;
 use crate::wire::metadata::{EntryPage, ListEntry, ListLevel};
 use std::ops::Bound;
+
+/// Returns the file or directory with this name, if there is one.
+pub fn find_entry(view: &dyn StateReader, name: &FileName) -> Result<Option<ListEntry>, StateError> {
+    Ok(match look(view, name)? {
+        NameLookup::File { file, .. } => Some(ListEntry::File(info(view, name.to_string(), file)?)),
+        NameLookup::Directory { directory, .. } => {
+            Some(ListEntry::Directory(directory_info(view, name.as_str(), directory)?))
+        }
+        NameLookup::Free | NameLookup::BelowFile => None,
+    })
+}
 
 /// Returns one page of the files and directories in one directory. The requested prefix is the path of the directory,
 /// and can also contain the beginning of the names to list.
@@ -29,11 +41,12 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
         if !component.starts_with(beginning) {
             break;
         }
-        if !room.take(path.len() + component.len()) {
+        let entry = entry(view, path, component, &own, &value)?;
+        if !room.take(entry.bytes()) {
             page.more = true;
             break;
         }
-        page.entries.push(entry(view, path, component, &own, &value)?);
+        page.entries.push(entry);
     }
     Ok(page)
 }

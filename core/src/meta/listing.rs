@@ -36,7 +36,7 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
         if !name.starts_with(prefix) {
             break;
         }
-        if !room.take(name.len()) {
+        if !room.take(entry.bytes()) {
             page.more = true;
             break;
         }
@@ -50,7 +50,7 @@ pub fn directory_info(view: &dyn StateReader, path: &str, directory: DirectoryId
     let own = key::directory(directory);
     let record: DirectoryRecord = read_referred(view, &own)?;
     let name = FileName::new(path).map_err(|_| damaged::<DirectoryRecord>(&own))?;
-    Ok(DirectoryInfo { name, entries: record.entries, attributes: record.kept })
+    Ok(DirectoryInfo { name, entries: record.entries, attributes: record.kept, extended: record.extended })
 }
 
 /// Returns the metadata of the committed file `file`, which has this name.

@@ -6,6 +6,7 @@
 //! Decoding fails with a [`DamagedRecord`] if the bytes are not exactly one valid record. Decoding never panics.
 
 use super::error::{DamagedRecord, StateError};
+pub use super::layout::{ExtentRecord, RevisionRecord};
 pub use super::totals::Counters;
 use super::view::StateReader;
 use super::{Outcome, key};
@@ -23,14 +24,16 @@ use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::CopyReason;
-use crate::wire::metadata::{Event, FileAttributes, FileInfo, NodeMode, RemovalReason, Splice};
+use crate::wire::metadata::{
+    Event, ExtendedAttributes, FileAttributes, FileInfo, Lineage, NodeMode, RemovalReason, Splice,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The version byte of every record that this build writes.
-const VERSION: u8 = 7;
+const VERSION: u8 = 8;
 
 /// A record that can be stored at a key of the metadata state.
 pub trait Record: Serialize + DeserializeOwned {
@@ -117,6 +120,8 @@ pub struct DirectoryRecord {
     pub kept: Option<FileAttributes>,
     /// The number of copies of new files below the directory; absent for that of its parent.
     pub replication: Option<u8>,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
 }
 
 /// The record of one version of a file.
@@ -136,6 +141,10 @@ pub struct FileRecord {
     pub content: FileContent,
     /// The state of the file version.
     pub state: FileState,
+    /// How this version relates to earlier ones.
+    pub lineage: Lineage,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
 }
 
 /// Where the bytes of a file version are.
@@ -149,28 +158,11 @@ pub enum FileContent {
         count: u32,
         /// Number of bytes that were uploaded for the version. They may be in extents of this version and of others.
         uploaded: u64,
-        /// The size of the version when it was committed, before any appends.
-        first_size: u64,
+        /// The size of all contents that the extents refer to, in bytes.
+        stored: u64,
+        /// The version when it was committed, before any appends and edits.
+        first: RevisionRecord,
     },
-}
-
-/// Consecutive bytes of a file version. The key contains their offset in the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtentRecord {
-    /// The file version for which the bytes were uploaded.
-    pub content: FileId,
-    /// Offset of the first byte in what was uploaded for that version.
-    pub from: u64,
-    /// Number of bytes.
-    pub length: u64,
-}
-
-impl Record for ExtentRecord {
-    const KIND: &'static str = "extent";
-
-    fn is_sound(&self) -> bool {
-        self.length > 0 && self.from.checked_add(self.length).is_some()
-    }
 }
 
 /// The state of a file version.
@@ -186,7 +178,7 @@ pub enum FileState {
     /// A recovery of the metadata has closed the upload. Its chunks are kept, because it may have been committed after the
     /// state was saved.
     Abandoned,
-    /// The uploaded bytes were appended to another file. This version never had a name.
+    /// The uploaded bytes were appended to another file, or written into it. This version never had a name.
     Appended(AppendedContent),
     /// The version can no longer be restored. Other files use its content, which has this many bytes.
     Expired(u64),
@@ -205,15 +197,15 @@ pub struct FreedContent {
     pub bytes: u64,
 }
 
-/// An upload that was appended to a file.
+/// An upload that was appended to a file, or written into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendedContent {
     /// The file that has the bytes.
     pub to: FileId,
     /// The name that this file had then.
     pub name: FileName,
-    /// The size of this file after the append, in bytes.
-    pub end: u64,
+    /// This file right afterwards.
+    pub result: RevisionRecord,
     /// Number of appended bytes.
     pub size: u64,
     /// The random id of the upload. It identifies a repeated commit.
@@ -257,6 +249,8 @@ pub enum NameClaim {
         seen: Option<FileId>,
         /// The size of this version then. If somebody has appended bytes since, the commit is refused.
         size: u64,
+        /// How often the file was edited until then.
+        edits: u64,
     },
     /// The commit succeeds, whichever version has the name.
     ReplaceAny,
@@ -264,6 +258,8 @@ pub enum NameClaim {
     Append,
     /// The commit replaces a range of the version that has the name.
     Splice(Splice),
+    /// The commit says where the bytes go.
+    Edit,
 }
 
 impl OpenFile {
@@ -320,6 +316,12 @@ impl FileRecord {
 
     /// Returns the metadata that clients receive for a committed file with this name and size.
     pub fn info(&self, file: FileId, name: FileName, size: u64) -> FileInfo {
+        self.info_at(file, name, self.revision(size))
+    }
+
+    /// Returns the metadata of one revision of this version.
+    pub fn info_at(&self, file: FileId, name: FileName, revision: RevisionRecord) -> FileInfo {
+        let RevisionRecord { size, extents, edits } = revision;
         FileInfo {
             file,
             name,
@@ -327,10 +329,13 @@ impl FileRecord {
             chunk_size: self.chunk_size,
             replication: self.asked_replication,
             attributes: self.attributes,
-            extents: match self.content {
-                FileContent::Whole => 0,
-                FileContent::Extents { count, .. } => count,
+            extents,
+            stored_bytes: match self.content {
+                FileContent::Whole => size,
+                FileContent::Extents { stored, .. } => stored,
             },
+            lineage: Lineage { edits, ..self.lineage },
+            extended: self.extended.clone(),
         }
     }
 
@@ -347,11 +352,20 @@ impl FileRecord {
         }
     }
 
-    /// Returns the size that this version had when it was committed. `size` is its present size.
-    pub fn first_size(&self, size: u64) -> u64 {
+    /// Returns the current revision of this version, which has this size.
+    pub fn revision(&self, size: u64) -> RevisionRecord {
+        let extents = match self.content {
+            FileContent::Whole => 0,
+            FileContent::Extents { count, .. } => count,
+        };
+        RevisionRecord { size, extents, edits: self.lineage.edits }
+    }
+
+    /// Returns the revision that this version had when it was committed. `size` is its present size.
+    pub fn first_revision(&self, size: u64) -> RevisionRecord {
         match self.content {
-            FileContent::Whole => size,
-            FileContent::Extents { first_size, .. } => first_size,
+            FileContent::Whole => self.revision(size),
+            FileContent::Extents { first, .. } => first,
         }
     }
 

@@ -74,11 +74,16 @@ pub fn remove(
     let removed = RemovedFile { at: tx.counters.time, reason, name, size: committed.size, nonce: committed.nonce };
     tx.counters.files = tx.counters.files.saturating_sub(1);
     tx.counters.file_bytes = tx.counters.file_bytes.saturating_sub(removed.size);
-    tx.counters.removed_bytes += removed.size;
+    keep(tx, (file, record), removed);
+    Ok(())
+}
+
+/// Keeps a file version without a name until the grace period is over.
+pub fn keep(tx: &mut Transaction<'_>, (file, record): (FileId, FileRecord), removed: RemovedFile) {
+    tx.counters.removed_bytes = tx.counters.removed_bytes.saturating_add(removed.size);
     tx.put(key::removed(&removed, file), &());
     tx.put(key::file(file), &FileRecord { state: FileState::Removed(removed), ..record });
     tx.release(file);
-    Ok(())
 }
 
 /// The time for which removed file versions are kept, and the current time.
@@ -162,20 +167,19 @@ pub fn list_deleted(
         if request.whole_name && left.is_zero() {
             break;
         }
-        let has_room = if left.is_zero() {
+        let found = if left.is_zero() { None } else { Some(deleted_file(view, file, &grace)?) };
+        let has_room = if let Some(found) = &found {
+            room.take(name.len() + found.info.extended.bytes())
+        } else {
             // A page passes over a limited number of such rows, so that it never takes long.
             expired += 1;
             expired <= LIST_PAGE_MAX
-        } else {
-            room.take(name.len())
         };
         if !has_room {
             page.next = last;
             break;
         }
-        if !left.is_zero() {
-            page.files.push(deleted_file(view, file, &grace)?);
-        }
+        page.files.extend(found);
         last = own.get(1..).map(<[u8]>::to_vec);
     }
     Ok(page)

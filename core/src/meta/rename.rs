@@ -5,28 +5,29 @@
 //! whether a move could make a name too long. Open uploads keep the name that they were created with.
 
 use super::error::MetadataError;
-use super::key;
 use super::record::{CommittedFile, DirectoryRecord, FileRecord, FileState, read_named, read_referred};
 use super::transaction::Transaction;
 use super::tree::{self, NameLookup};
+use super::{directory, key, removal};
 use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::name::FileName;
 use crate::refusal::Refusal;
-use crate::wire::metadata::{FileInfo, MoveName, MovedName};
+use crate::wire::metadata::{FileInfo, MoveName, MovedName, RemovalReason, RemoveDirectory};
 
-/// Moves a file or directory to a name that is not in use.
+/// Moves a file or directory.
 pub fn move_name(tx: &mut Transaction<'_>, asked: &MoveName) -> Result<MovedName, MetadataError> {
-    match tree::look(&tx.state, &asked.from)? {
+    let source = tree::look(&tx.state, &asked.from)?;
+    match source {
         NameLookup::File { parent, file } => {
-            check_target(tx, &asked.to)?;
+            clear_target(tx, asked, source)?;
             Ok(MovedName::File(move_file(tx, asked, parent, file)?))
         }
         NameLookup::Directory { parent, directory } => {
             if is_below(&asked.to, &asked.from) {
                 return Err(Refusal::NameConflict.into());
             }
-            check_target(tx, &asked.to)?;
+            clear_target(tx, asked, source)?;
             move_directory(tx, asked, parent, directory)?;
             Ok(MovedName::Directory)
         }
@@ -34,12 +35,20 @@ pub fn move_name(tx: &mut Transaction<'_>, asked: &MoveName) -> Result<MovedName
     }
 }
 
-/// Fails if the new name is already in use, or if a directory in its path is in fact a file.
-fn check_target(tx: &Transaction<'_>, to: &FileName) -> Result<(), MetadataError> {
-    match tree::look(&tx.state, to)? {
-        NameLookup::Free => Ok(()),
-        NameLookup::BelowFile => Err(Refusal::NameConflict.into()),
-        NameLookup::File { .. } | NameLookup::Directory { .. } => Err(Refusal::NameExists.into()),
+/// Removes what has the new name. Fails if `source` may not replace it, or if a directory in the path is in fact a file.
+fn clear_target(tx: &mut Transaction<'_>, asked: &MoveName, source: NameLookup) -> Result<(), MetadataError> {
+    let replaces = asked.replaces && asked.from != asked.to;
+    match (source, tree::look(&tx.state, &asked.to)?) {
+        (_, NameLookup::Free) => Ok(()),
+        (_, NameLookup::BelowFile) => Err(Refusal::NameConflict.into()),
+        (NameLookup::File { .. }, NameLookup::File { file, .. }) if replaces => {
+            removal::remove(tx, file, asked.to.clone(), RemovalReason::Replaced)
+        }
+        (NameLookup::Directory { .. }, NameLookup::Directory { .. }) if replaces => {
+            let MoveName { request, first_tried, .. } = *asked;
+            directory::remove(tx, &RemoveDirectory { request, first_tried, name: asked.to.clone(), when_empty: false })
+        }
+        _ => Err(Refusal::NameExists.into()),
     }
 }
 

@@ -74,10 +74,10 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replica
     let asked = of_new_file(&tx.state, name, *copies, &tx.cluster()?.settings, tx.counters.storage_nodes)?;
     match tree::look(&tx.state, name)? {
         NameLookup::File { file, .. } => {
-            let (record, committed) = read_named(&tx.state, file)?;
-            let extents = extent::extents(&tx.state, file, &record, committed.size)?;
+            let (record, _) = read_named(&tx.state, file)?;
+            let extents = extent::extents(&tx.state, file, &record, None)?;
             tx.put(key::file(file), &FileRecord { asked_replication: asked, ..record });
-            let contents: BTreeSet<FileId> = extents.iter().map(|extent| extent.content).collect();
+            let contents: BTreeSet<FileId> = extents.iter().filter_map(|extent| extent.content).collect();
             let mut room = REPLICATED_GROUPS_MAX;
             contents.into_iter().try_for_each(|content| adjust(tx, content, asked, &mut room))?;
         }

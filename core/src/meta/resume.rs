@@ -122,7 +122,7 @@ fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch,
             return Err(damaged::<FileRecord>(&own).into());
         };
         // Another client may still be appending.
-        if matches!(open.claim, NameClaim::Append | NameClaim::Splice(_)) {
+        if matches!(open.claim, NameClaim::Append | NameClaim::Splice(_) | NameClaim::Edit) {
             continue;
         }
         match difference(request, replication, &record, &open) {

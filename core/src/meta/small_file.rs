@@ -19,7 +19,8 @@ use super::group::{GroupRecord, PlacedNode};
 use super::record::{FileContent, FileRecord, FileState, NameClaim};
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
-use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload, version};
+use super::upload::CompleteUpload;
+use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
 use crate::limit::{RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
 use crate::refusal::Refusal;
@@ -27,7 +28,7 @@ use crate::settings::write_quorum;
 use crate::time::ClusterTime;
 use crate::token::CopyProof;
 use crate::unit::ChunkSize;
-use crate::wire::metadata::{ChunkReport, FileInfo, RemovalReason, Replace, StoreFile};
+use crate::wire::metadata::{ChunkReport, ExtendedAttributes, FileInfo, Lineage, Replace, StoreFile};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ pub fn placement(blob: BlobId, chunk_size: ChunkSize, write_quorum: u8, nodes: V
 /// [`Refusal::TokenInvalid`] if the leader has not signed this for this client, [`Refusal::Malformed`]. Also fails if `nodes`
 /// is outdated.
 pub fn confirm(nodes: &StorageNodes, client: &str, request: StoreFile) -> Result<StoreSmallFile, Refusal> {
-    let StoreFile { create, placement, permit, mut chunk } = request;
+    let StoreFile { create, placement, permit, mut chunk, edit } = request;
     let key = nodes.leader_key().ok_or(Refusal::Unavailable)?;
     // Whether its time is over is decided when the entry is applied, after all earlier tries.
     key.check(&placement.permission(client), &permit, ClusterTime(0))?;
@@ -69,7 +70,7 @@ pub fn confirm(nodes: &StorageNodes, client: &str, request: StoreFile) -> Result
             chunk.holders.clear();
         }
     }
-    Ok(StoreSmallFile { create, blob: placement.blob, until: permit.expires, nodes: placed, chunk })
+    Ok(StoreSmallFile { create, blob: placement.blob, until: permit.expires, nodes: placed, chunk, edit })
 }
 
 /// Reserves the next ids of file versions.
@@ -93,7 +94,7 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, 
 /// [`Refusal::TokenExpired`] if the time to store the file is over, [`Refusal::CopiesLost`] if a copy was not proved or its node
 /// has replaced its disk, and the errors of a commit.
 pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileInfo, MetadataError> {
-    let StoreSmallFile { create, blob, until, nodes, chunk } = command;
+    let StoreSmallFile { create, blob, until, nodes, chunk, edit } = command;
     if let Some(known) = tx.get::<FileRecord>(&key::file(blob.file))? {
         return upload::committed(&tx.state, blob.file, &known, create.nonce)?.ok_or(Refusal::UploadGone.into());
     }
@@ -103,7 +104,9 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
     let claim = match create.replace {
         Replace::Never => NameClaim::New,
         Replace::Any => NameClaim::ReplaceAny,
-        Replace::Seen | Replace::Append | Replace::Splice(_) => return Err(Refusal::Malformed.into()),
+        Replace::Append => NameClaim::Append,
+        Replace::Edit => NameClaim::Edit,
+        Replace::Seen | Replace::Splice(_) => return Err(Refusal::Malformed.into()),
     };
     let settings = tx.cluster()?.settings;
     let replication =
@@ -112,8 +115,6 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
         let group = group(tx, nodes, replication, (chunk, create.chunk_size))?;
         tx.put_group(blob.file, CHUNK.group(), &group, replication)?;
     }
-    let replaced = version::check(&tx.state, &create.name, claim)?;
-    let replaced = replaced.map(|replaced| (replaced, RemovalReason::Replaced));
     let record = FileRecord {
         random: blob.random,
         chunk_size: create.chunk_size,
@@ -122,9 +123,12 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
         attributes: create.attributes,
         content: FileContent::Whole,
         state: FileState::Abandoned,
+        lineage: Lineage::default(),
+        extended: ExtendedAttributes::default(),
     };
     let size = chunk.as_ref().map_or(0, |chunk| chunk.length.into());
-    upload::publish(tx, (blob.file, record), create.name.clone(), (size, create.nonce), replaced)
+    let upload = CompleteUpload { file: blob.file, record, name: create.name.clone(), nonce: create.nonce, size };
+    upload.commit(tx, claim, edit.as_deref())
 }
 
 /// Returns the record of the only chunk. Fails if its copies do not count, or are too few.

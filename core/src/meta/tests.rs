@@ -5,6 +5,7 @@ mod copies;
 mod cost;
 mod decoding;
 mod directory;
+mod edit;
 mod extent;
 mod group_facts;
 mod group_index;
@@ -177,7 +178,7 @@ impl Machine {
 
     pub fn rename(&mut self, request: u128, from: &str, to: &str) -> Result<MovedName, Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(MoveName { request, first_tried, from: name(from), to: name(to) })
+        self.apply(MoveName { replaces: false, request, first_tried, from: name(from), to: name(to) })
     }
 
     /// Uploads `chunks` full chunks in one group with copies on nodes 1 and 2.
@@ -217,7 +218,13 @@ impl Machine {
 
     pub fn make_directory(&mut self, request: u128, text: &str) -> Result<(), Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(MakeDirectory { request, first_tried, name: name(text), attributes: WallTime(7).into() })
+        self.apply(MakeDirectory {
+            is_exclusive: false,
+            request,
+            first_tried,
+            name: name(text),
+            attributes: WallTime(7).into(),
+        })
     }
 
     pub fn remove_directory(&mut self, request: u128, text: &str, when_empty: bool) -> Result<(), Refusal> {
@@ -291,7 +298,7 @@ pub fn allocate_request(file: FileId, nonce: u128, group: u32, epoch: u32) -> Al
 }
 
 pub fn commit_request(file: FileId, nonce: u128, size: u64, reports: Vec<GroupReport>) -> CommitFile {
-    CommitFile { file, nonce: UploadNonce(nonce), size, reports }
+    CommitFile { edit: None, file, nonce: UploadNonce(nonce), size, reports }
 }
 
 pub fn report(group: u32, epoch: u32, chunks: Vec<ChunkReport>) -> GroupReport {

@@ -10,7 +10,7 @@ use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::name::FileName;
 use crate::refusal::Refusal;
-use crate::wire::metadata::FileAttributes;
+use crate::wire::metadata::{ExtendedAttributes, FileAttributes};
 
 /// Returns the file with this name in the directory `parent`, if there is one.
 fn file_in(view: &dyn StateReader, parent: DirectoryId, component: &str) -> Result<Option<FileId>, StateError> {
@@ -162,8 +162,15 @@ fn add_directory(
     let directory = tx.draw_directory();
     add_entry(tx, parent)?;
     tx.put(key::directory_entry(parent, component), &directory);
-    let record =
-        DirectoryRecord { parent, component: component.to_owned(), longest, entries: 0, kept, replication: None };
+    let record = DirectoryRecord {
+        parent,
+        component: component.to_owned(),
+        longest,
+        entries: 0,
+        kept,
+        replication: None,
+        extended: ExtendedAttributes::default(),
+    };
     tx.put(key::directory(directory), &record);
     Ok(directory)
 }

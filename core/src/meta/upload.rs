@@ -5,18 +5,21 @@ use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
 use super::group::{GroupRecord, PlacedNode};
 use super::record::{
-    CommittedFile, FileContent, FileRecord, FileState, NameClaim, OpenFile, group_count, read, read_referred,
+    CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, NameClaim, OpenFile, group_count, read,
+    read_named, read_referred,
 };
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{Allocation, CreateUpload, CreatedUpload, PlaceGroup, key, removal, report, resume, tree, version};
+use super::{Allocation, CreateUpload, CreatedUpload, PlaceGroup, edit, key, removal, report, resume, tree, version};
 use super::{extent, replication};
 use crate::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::unit::ChunkSize;
-use crate::wire::metadata::{AllocateGroup, CommitFile, CreateFile, FileInfo, RemovalReason, Replace};
+use crate::wire::metadata::{
+    AllocateGroup, CommitFile, CreateFile, Edit, ExtendedAttributes, FileInfo, Lineage, RemovalReason, Replace,
+};
 use std::collections::BTreeSet;
 
 /// Opens an upload, and assigns storage nodes to its first group of chunks.
@@ -30,7 +33,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     let replication = copies_of_upload(&tx.state, request, &settings, tx.counters.storage_nodes)?;
     // The file to append to may have been replaced since the leader chose the nodes, by one with fewer copies.
     let fewer = usize::from(replication).min(nodes.len());
-    let nodes = if request.replace == Replace::Append { &nodes[..fewer] } else { &nodes[..] };
+    let nodes = if matches!(request.replace, Replace::Append | Replace::Edit) { &nodes[..fewer] } else { &nodes[..] };
     let placed =
         if nodes.is_empty() && request.size_hint == Some(0) { None } else { Some(place(tx, nodes, replication)?) };
     let file = tx.draw_file();
@@ -54,6 +57,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         attributes: request.attributes,
         content: FileContent::Whole,
         state: FileState::Open(open),
+        lineage: Lineage::default(),
+        extended: ExtendedAttributes::default(),
     };
     let group = placed.map(|nodes| GroupRecord::new(Epoch::FIRST, nodes));
     let first_group = group.as_ref().map(|group| allocation(file, &record, GroupIndex(0), group));
@@ -76,8 +81,8 @@ pub fn copies_of_upload(
     storage_nodes: u64,
 ) -> Result<u8, MetadataError> {
     if request.replication.is_none()
-        && matches!(request.replace, Replace::Append | Replace::Splice(_))
-        && let Some(present) = tree::occupant(view, &request.name)?
+        && matches!(request.replace, Replace::Append | Replace::Splice(_) | Replace::Edit)
+        && let Some(present) = tree::find(view, &request.name)?
     {
         return Ok(read_referred::<FileRecord>(view, &key::file(present))?.asked_replication);
     }
@@ -155,7 +160,6 @@ pub fn commit(tx: &mut Transaction<'_>, request: &CommitFile) -> Result<FileInfo
     if open.losses != tx.counters.losses {
         check_copies(&tx.state, request.file, &record, &open)?;
     }
-    let present = version::check(&tx.state, &open.name, open.claim)?;
     // Deletes groups that got storage nodes in advance but are beyond the end of the file. `OpenFile::groups_max`
     // limits their number.
     let expected = record.chunk_size.chunk_count(request.size);
@@ -164,23 +168,75 @@ pub fn commit(tx: &mut Transaction<'_>, request: &CommitFile) -> Result<FileInfo
         tx.delete_group(request.file, GroupIndex(group), record.replication)?;
     }
     resume::close(tx, &open, request.file)?;
-    let record = match (open.claim, present) {
-        (NameClaim::Append | NameClaim::Splice(_), Some(target)) => {
-            replication::raise_to_file(tx, (request.file, record), request.size, target)?
+    let upload = CompleteUpload { file: request.file, record, name: open.name, nonce: open.nonce, size: request.size };
+    upload.commit(tx, open.claim, request.edit.as_deref())
+}
+
+/// An upload whose chunks are all durable.
+pub struct CompleteUpload {
+    pub file: FileId,
+    /// Its state is ignored.
+    pub record: FileRecord,
+    pub name: FileName,
+    pub nonce: UploadNonce,
+    /// Number of uploaded bytes.
+    pub size: u64,
+}
+
+impl CompleteUpload {
+    /// Makes the bytes a file, or a part of one.
+    pub fn commit(
+        self,
+        tx: &mut Transaction<'_>,
+        claim: NameClaim,
+        edit: Option<&Edit>,
+    ) -> Result<FileInfo, MetadataError> {
+        if let Some(edit) = edit {
+            return if claim == NameClaim::Edit {
+                edit::commit(tx, self, edit)
+            } else {
+                Err(Refusal::Malformed.into())
+            };
         }
-        _ => record,
-    };
-    let (content, size) = match (open.claim, present) {
-        (NameClaim::Append, Some(target)) => {
-            return extent::append(tx, (request.file, record, open), request.size, target);
+        match (claim, version::check(&tx.state, &self.name, claim)?) {
+            (NameClaim::Append, Some(target)) => extent::append(tx, self, target),
+            (NameClaim::Splice(splice), _) => extent::splice(tx, self, splice),
+            (_, present) => {
+                let replaced = present.map(|present| (present, RemovalReason::Replaced));
+                publish(tx, (self.file, self.record), self.name, (self.size, self.nonce), replaced)
+            }
         }
-        (NameClaim::Splice(splice), _) => extent::splice(tx, request.file, request.size, splice)?,
-        _ => (FileContent::Whole, request.size),
-    };
-    let is_edit = matches!(open.claim, NameClaim::Splice(_));
-    let reason = if is_edit { RemovalReason::Edited } else { RemovalReason::Replaced };
-    let replaced = present.map(|present| (present, reason));
-    publish(tx, (request.file, FileRecord { content, ..record }), open.name, (size, request.nonce), replaced)
+    }
+
+    /// Gives the upload at least as many copies as the file `target`.
+    pub fn raised_to(self, tx: &mut Transaction<'_>, target: FileId) -> Result<CompleteUpload, MetadataError> {
+        let record = replication::raise_to_file(tx, (self.file, self.record), self.size, target)?;
+        Ok(CompleteUpload { record, ..self })
+    }
+
+    /// Prepares the upload to be the next version of the file `old`, after this many `edits`.
+    pub fn following(
+        mut self,
+        tx: &mut Transaction<'_>,
+        old: FileId,
+        edits: u64,
+    ) -> Result<CompleteUpload, MetadataError> {
+        let FileRecord { lineage, extended, .. } = read_named(&tx.state, old)?.0;
+        self.record.lineage = Lineage { origin: lineage.origin.or(Some(old)), edits: lineage.edits + edits };
+        self.record.extended = extended;
+        self.raised_to(tx, old)
+    }
+
+    /// Makes the upload a file with these extents and this size. See [`publish`].
+    pub fn publish(
+        self,
+        tx: &mut Transaction<'_>,
+        (extents, size): (&[ExtentRecord], u64),
+        replaced: Option<(FileId, RemovalReason)>,
+    ) -> Result<FileInfo, MetadataError> {
+        let record = extent::write(tx, (self.file, self.record), (self.size, size), extents)?;
+        publish(tx, (self.file, record), self.name, (size, self.nonce), replaced)
+    }
 }
 
 /// Returns the result of the commit with this nonce if it was executed before. `record` is that of the file version.
@@ -193,10 +249,10 @@ pub fn committed(
     Ok(match &record.state {
         FileState::Committed(committed) if committed.nonce == nonce => {
             let name = tree::name(view, committed.directory, &committed.component)?;
-            Some(record.info(file, name, record.first_size(committed.size)))
+            Some(record.info_at(file, name, record.first_revision(committed.size)))
         }
         FileState::Removed(removed) if removed.nonce == nonce => {
-            Some(record.info(file, removed.name.clone(), record.first_size(removed.size)))
+            Some(record.info_at(file, removed.name.clone(), record.first_revision(removed.size)))
         }
         FileState::Appended(appended) if appended.nonce == nonce => Some(extent::appended(view, appended)?),
         _ => None,

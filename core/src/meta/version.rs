@@ -2,7 +2,7 @@
 //!
 //! An upload can replace any version of a file, or only the one that had the name when the upload was opened
 //! (compare-and-swap). In the second case, the commit succeeds if the name is free or still belongs to this version,
-//! and nobody has appended to it. It is refused otherwise. So if two such uploads would replace the same version, only
+//! and nobody has changed it. It is refused otherwise. So if two such uploads would replace the same version, only
 //! the first commit succeeds, and no version is replaced unnoticed.
 //!
 //! A replaced version is kept for a while, like a deleted file ([`super::removal`]).
@@ -20,18 +20,26 @@ use crate::wire::metadata::Replace;
 /// belongs to a directory, if a directory in its path is in fact a file, if the name belongs to a file that must not be
 /// replaced, or for an append to a symbolic link.
 pub fn claim(view: &dyn StateReader, name: &FileName, replace: Replace) -> Result<NameClaim, MetadataError> {
-    match (tree::occupant(view, name)?, replace) {
+    let present = if replace == Replace::Edit { None } else { tree::occupant(view, name)? };
+    match (present, replace) {
+        (_, Replace::Edit) => Ok(NameClaim::Edit),
         (Some(present), Replace::Append) if is_link(view, present)? => Err(Refusal::NameConflict.into()),
         (_, Replace::Append) => Ok(NameClaim::Append),
-        (Some(present), Replace::Splice(splice)) if present == splice.version => {
+        (Some(present), Replace::Splice(splice))
+            if present == splice.version && edits_of(view, present)? == splice.edits =>
+        {
             let size = size_of(view, present)?;
             let fits = splice.offset.checked_add(splice.length).is_some_and(|end| end <= size);
             if fits { Ok(NameClaim::Splice(splice)) } else { Err(Refusal::Malformed.into()) }
         }
         (_, Replace::Splice(_)) => Err(Refusal::Replaced.into()),
         (_, Replace::Any) => Ok(NameClaim::ReplaceAny),
-        (Some(present), Replace::Seen) => Ok(NameClaim::Replace { seen: Some(present), size: size_of(view, present)? }),
-        (None, Replace::Seen) => Ok(NameClaim::Replace { seen: None, size: 0 }),
+        (Some(present), Replace::Seen) => Ok(NameClaim::Replace {
+            seen: Some(present),
+            size: size_of(view, present)?,
+            edits: edits_of(view, present)?,
+        }),
+        (None, Replace::Seen) => Ok(NameClaim::Replace { seen: None, size: 0, edits: 0 }),
         (None, Replace::Never) => Ok(NameClaim::New),
         (Some(_), Replace::Never) => Err(Refusal::NameExists.into()),
     }
@@ -46,15 +54,24 @@ fn size_of(view: &dyn StateReader, file: FileId) -> Result<u64, MetadataError> {
     Ok(read_named(view, file)?.1.size)
 }
 
+fn edits_of(view: &dyn StateReader, file: FileId) -> Result<u64, MetadataError> {
+    Ok(read_named(view, file)?.0.lineage.edits)
+}
+
 /// Returns the version that a commit with this claim replaces or extends, or `None` if the name is free. Fails if the
 /// claim does not allow the commit to use the name.
 pub fn check(view: &dyn StateReader, name: &FileName, claim: NameClaim) -> Result<Option<FileId>, MetadataError> {
     match (tree::occupant(view, name)?, claim) {
-        (present, NameClaim::Splice(splice)) if present == Some(splice.version) => Ok(present),
+        (present, NameClaim::Splice(splice))
+            if present == Some(splice.version) && edits_of(view, splice.version)? == splice.edits =>
+        {
+            Ok(present)
+        }
         (_, NameClaim::Splice(_)) => Err(Refusal::Replaced.into()),
+        (_, NameClaim::Edit) => Err(Refusal::Malformed.into()),
         (None, _) => Ok(None),
-        (Some(present), NameClaim::Replace { seen: Some(seen), size })
-            if present == seen && size_of(view, present)? == size =>
+        (Some(present), NameClaim::Replace { seen: Some(seen), size, edits })
+            if present == seen && size_of(view, present)? == size && edits_of(view, present)? == edits =>
         {
             Ok(Some(present))
         }

@@ -4,9 +4,11 @@
 //! of chunks by file, position and epoch. Deletes, moves, changes of directories and changes of settings have a request
 //! id and the cluster time of the first try, and are executed only once.
 
+mod attribute;
 mod backup;
 mod cluster;
 mod directory;
+mod edit;
 mod event;
 mod file;
 mod forward;
@@ -16,9 +18,11 @@ mod replication;
 mod resume;
 mod upload;
 
+pub use attribute::*;
 pub use backup::*;
 pub use cluster::*;
 pub use directory::*;
+pub use edit::*;
 pub use event::*;
 pub use file::*;
 pub use forward::*;

@@ -61,6 +61,8 @@ crate::requests! {
         38 list_events     ListEvents      => Vec<(u64, Event)> [Client, Metadata];
         39 find_receipts   FindReceipts    => FoundReceipts    [Client, Metadata];
         40 explain_chunks  ExplainChunks   => ExplainedChunks  [Client, Metadata];
+        41 find_entry      FindEntry       => Option<ListEntry> [Client, Metadata];
+        42 set_attributes  SetAttributes   => ()               [Client, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

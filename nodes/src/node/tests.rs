@@ -187,7 +187,7 @@ impl TestClient {
         let (primary, _) = placement.primary_and_replicas(index).unwrap();
         let request = WriteChunk { placement, index, length: u32::try_from(length).unwrap(), patience_ms: 5_000 };
         let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
-        (CommitFile { file: created.file, nonce, size: length as u64, reports: Vec::new() }, request, to)
+        (CommitFile { edit: None, file: created.file, nonce, size: length as u64, reports: Vec::new() }, request, to)
     }
 
     /// Commits the upload of one chunk, which makes the file visible.

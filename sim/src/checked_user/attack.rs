@@ -118,7 +118,7 @@ impl CheckedUser<'_> {
         let holders: Vec<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
         let proofs = vec![CopyProof::default(); holders.len()];
         let chunk = ChunkReport { index: ChunkIndex(0), length: 9, checksum: Digest::of(b"invented"), holders, proofs };
-        let invented = StoreFile { create, placement, permit, chunk: Some(chunk) };
+        let invented = StoreFile { edit: None, create, placement, permit, chunk: Some(chunk) };
         let mut stolen = StoreFile { chunk: None, ..invented.clone() };
         stolen.placement.blob.file.0 += 1;
         for request in [invented, stolen] {

@@ -14,7 +14,7 @@ use dfs_client::{ClientError, DownloadRequest, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::time::WallTime;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{FileInfo, FileTarget, Replace};
+use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, EditedRange, FileInfo, FileTarget, Replace};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
@@ -220,14 +220,26 @@ impl CheckedUser<'_> {
         composed.existing.borrow_mut().insert(document.clone());
         let from = random.within(0..=info.size);
         let to = random.within(from..=info.size.min(from + u64::from(CHUNK_BYTES)));
-        let inserted = bytes_of(composed.draw_content(random.within(0..=u64::from(CHUNK_BYTES))));
+        let inserted = bytes_of(composed.draw_content(random.within(0..=3 * u64::from(CHUNK_BYTES) / 2)));
         let [head, tail] = [from, to].map(|place| usize::try_from(place).unwrap_or(0));
-        let expected = [&bytes[..head], &inserted, &bytes[tail..]].concat();
+        let edit = (random.within(0..=2) > 0).then(|| draw_edit(&info, from..to, inserted.len() as u64, random));
+        let expected = match &edit {
+            Some(edit) => edited(bytes, edit, &inserted),
+            None => [&bytes[..head], &inserted, &bytes[tail..]].concat(),
+        };
         let candidates = |change: &dyn Fn(&mut Vec<Vec<u8>>)| {
             change(composed.documents.borrow_mut().entry(document.clone()).or_default());
         };
         candidates(&|contents| contents.push(expected.clone()));
-        let editing = self.user.client().splice(&info, from..to, &inserted[..]);
+        let (client, request) = (self.user.client(), self.composed_request(document, Replace::Edit)?);
+        let editing = async {
+            match edit {
+                Some(edit) => {
+                    client.commit_edit(&client.stage(bytes::Bytes::from(inserted), request).await?, edit).await
+                }
+                None => client.splice(&info, from..to, &inserted[..]).await,
+            }
+        };
         let outcome = match self.finish("edit", document, editing).await? {
             // An earlier edit with an unknown outcome can no longer take effect.
             Ok(info) => {
@@ -274,6 +286,30 @@ impl CheckedUser<'_> {
 
 fn wrong(name: &FileName, detail: impl std::fmt::Display) -> Failure {
     Failure::correctness(BYTES_ARE_CORRECT, format!("{name}: {detail}"))
+}
+
+/// Returns an edit that makes a hole, writes `uploaded` bytes behind it, and changes the size.
+fn draw_edit(file: &FileInfo, hole: std::ops::Range<u64>, uploaded: u64, random: &mut Random) -> Edit {
+    let end = hole.end + uploaded;
+    let ranges = [(hole.clone(), true), (hole.end..end, false)].into_iter().filter(|(range, _)| !range.is_empty());
+    let is_in_place = hole.start < hole.end && random.within(0..=3) > 0;
+    Edit {
+        base: Some(file.revision()),
+        ranges: ranges.map(|(range, is_hole)| EditedRange { span: range.into(), is_hole }).collect(),
+        size: end + random.within(0..=u64::from(CHUNK_BYTES)),
+        attributes: AttributeChange::default(),
+        target: if is_in_place { EditTarget::InPlace } else { EditTarget::Successor(file.revision()) },
+    }
+}
+
+/// Returns the bytes of a file after an edit from [`draw_edit`].
+fn edited(mut bytes: Vec<u8>, edit: &Edit, uploaded: &[u8]) -> Vec<u8> {
+    bytes.resize(edit.size as usize, 0);
+    for EditedRange { span, is_hole } in &edit.ranges {
+        let part = &mut bytes[span.offset as usize..span.end() as usize];
+        if *is_hole { part.fill(0) } else { part.copy_from_slice(uploaded) }
+    }
+    bytes
 }
 
 #[cfg(test)]

@@ -214,7 +214,7 @@ fn only_changed_pairs_of_a_state_are_read() {
         let request =
             CreateFile { name, nonce, chunk_size, attributes, size_hint, replication: None, replace: Replace::Never };
         assert_eq!(apply(CreateUpload { request, nodes: Vec::new(), random: 7 }.into()).open_uploads.len(), 1);
-        let request = CommitFile { file: FileId(number), nonce, size: 0, reports: Vec::new() };
+        let request = CommitFile { edit: None, file: FileId(number), nonce, size: 0, reports: Vec::new() };
         let state = apply(request.into());
         assert_eq!((state.nonces.len(), state.file_entries.len() as u64), (0, number));
     }

@@ -63,7 +63,7 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     }
     facts += compare_tables("unused files", &tables.unused.iter().map(|(_, file)| *file).collect(), &unused)?;
     facts += compare_tables("removed files", &tables.removed, &removed)?;
-    let uses = tables.extents.iter().map(|((file, _), extent)| (extent.content, *file));
+    let uses = tables.extents.iter().filter_map(|((file, _), extent)| Some((extent.content?, *file)));
     facts += compare_tables("uses", &tables.uses, &uses.filter(|(content, file)| content != file).collect())?;
     facts += compare("nonces of uploads", &tables.nonces, &nonces)?;
     facts += compare("uploads by name", &tables.open_uploads, &uploads)?;

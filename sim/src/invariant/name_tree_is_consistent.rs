@@ -117,19 +117,25 @@ fn check_chunks(tables: &StateTables) -> Result<u64, String> {
     Ok(tables.files.len() as u64)
 }
 
-/// Checks that the extents of a file have all its bytes, and that each is a part of what was uploaded.
+/// Checks that a file has all its extents, that each is a part of what was uploaded, and that none reaches beyond the file.
 fn check_extents(tables: &StateTables, file: FileId, count: u32, size: u64) -> Result<(), String> {
-    let (mut next, mut found) = (0, 0);
-    for ((_, offset), extent) in tables.extents.range((file, 0)..=(file, u64::MAX)) {
-        let uploaded = tables.files.get(&extent.content).and_then(FileRecord::uploaded_bytes);
-        if *offset != next || uploaded.is_none_or(|uploaded| extent.from + extent.length > uploaded) {
-            return Err(format!("file {file} has the extent {extent:?} at {offset} instead of {next}"));
+    let (mut end, mut found) = (0, 0);
+    for ((_, number), extent) in tables.extents.range((file, 0)..=(file, u64::MAX)) {
+        let uploaded = |content| tables.files.get(&content).and_then(FileRecord::uploaded_bytes);
+        if *number != found
+            || extent.content.is_some_and(|content| uploaded(content) < Some(extent.from + extent.span.length))
+        {
+            return Err(format!("extent {found} of file {file} is {extent:?}, with the number {number}"));
         }
-        next += extent.length;
+        match extent.content {
+            Some(_) => end = extent.span.end().max(end),
+            None if extent.span.end() >= end => end = extent.span.offset.min(end),
+            None => {}
+        }
         found += 1;
     }
-    if (next, found) != (size, count) {
-        return Err(format!("file {file} needs {count} extents of {size} bytes, and has {found} of {next}"));
+    if end > size || found != u64::from(count) {
+        return Err(format!("file {file} needs {count} extents within {size} bytes, and has {found} up to {end}"));
     }
     Ok(())
 }
@@ -208,6 +214,7 @@ mod tests {
     #[test]
     fn each_directory_has_one_entry_and_is_not_empty() {
         let record = |parent| DirectoryRecord {
+            extended: Default::default(),
             replication: None,
             parent: DirectoryId(parent),
             component: "e".to_owned(),
@@ -237,17 +244,17 @@ mod tests {
     }
 
     #[test]
-    fn extents_have_all_bytes_of_their_file() {
-        let with_extent = |offset, length| {
+    fn extents_are_within_their_file_and_content() {
+        let with_extent = |number, offset, from| {
             fails(|state| {
                 let file = state.files.get_mut(&FileId(1)).unwrap();
-                file.content = FileContent::Extents { count: 1, uploaded: 100, first_size: 100 };
-                let extent = ExtentRecord { content: FileId(1), from: 0, length };
-                state.extents.insert((FileId(1), offset), extent);
+                file.content = FileContent::Extents { count: 1, uploaded: 100, stored: 100, first: file.revision(100) };
+                let extent = ExtentRecord { content: Some(FileId(1)), from, span: (offset..offset + 100).into() };
+                state.extents.insert((FileId(1), number), extent);
             })
         };
-        assert!(!with_extent(0, 100));
-        assert!(with_extent(0, 99) && with_extent(1, 99) && with_extent(0, 101));
+        assert!(!with_extent(0, 0, 0));
+        assert!(with_extent(1, 0, 0) && with_extent(0, 1, 0) && with_extent(0, 0, 1));
     }
 
     #[test]

@@ -109,6 +109,7 @@ fn consistent_tables() -> StateTables {
     let mut state = StateTables::default();
     state.nodes.extend((1..=4).map(|node| (NodeId(node), node_record(node, u128::from(node)))));
     let directory = DirectoryRecord {
+        extended: Default::default(),
         replication: None,
         parent: DirectoryId::ROOT,
         component: "d".to_owned(),
@@ -170,6 +171,8 @@ fn consistent_tables() -> StateTables {
 fn file(state: FileState) -> FileRecord {
     let chunk_size = ChunkSize::try_from(64 * 1024_u32).expect("it is a chunk size");
     FileRecord {
+        extended: Default::default(),
+        lineage: Default::default(),
         asked_replication: 3,
         random: 0,
         chunk_size,

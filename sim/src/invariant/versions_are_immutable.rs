@@ -2,7 +2,7 @@
 //!
 //! File ids come from a counter. Each time new nodes are chosen for a group of chunks, its epoch increases. A version
 //! of a file is uploaded, becomes visible, and is then deleted or replaced. It never returns to an earlier stage. A
-//! version can only grow, by bytes that are appended.
+//! version changes only by further extents.
 //! Cluster time, which decides when things expire, never decreases.
 //!
 //! The check compares the newest metadata state at two moments. It does not see changes that were undone in between.
@@ -11,7 +11,7 @@ use super::{Evidence, Invariant};
 use crate::inspect::{NewestState, StateTables};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, Epoch, FileId, GroupIndex, NodeId};
-use dfs_core::meta::inspect::{Counters, FileContent, FileRecord, FileState};
+use dfs_core::meta::inspect::{Counters, FileRecord, FileState};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::RemovalReason;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub(super) struct VersionsAreImmutable {
 struct Version {
     chunk_size: ChunkSize,
     size: Option<u64>,
-    has_extents: bool,
+    extents: u32,
     stage: VersionStage,
 }
 
@@ -60,8 +60,8 @@ impl Version {
             FileState::Expired(_) => (VersionStage::Expired, None),
             FileState::Freed => (VersionStage::Freed, None),
         };
-        let has_extents = record.content != FileContent::Whole;
-        Version { chunk_size: record.chunk_size, size, has_extents, stage }
+        let extents = record.revision(0).extents;
+        Version { chunk_size: record.chunk_size, size, extents, stage }
     }
 
     /// True if the version can have changed from `before` to its present state.
@@ -75,7 +75,7 @@ impl Version {
             VersionStage::Appended | VersionStage::Expired => [before.stage, VersionStage::Freed].contains(&self.stage),
             VersionStage::Abandoned | VersionStage::Freed => self.stage == before.stage,
         };
-        let has_grown = self.has_extents && self.size > before.size;
+        let has_grown = self.extents > before.extents;
         let valid_size = self.size.is_none() || before.size.is_none() || self.size == before.size || has_grown;
         valid_stage && valid_size && self.chunk_size == before.chunk_size
     }

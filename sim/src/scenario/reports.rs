@@ -89,7 +89,9 @@ impl FalseClient<'_> {
         let (holders, proofs) = (holders.to_vec(), vec![CopyProof::default(); holders.len()]);
         let chunk = ChunkReport { index: ChunkIndex(0), length: LENGTH, checksum, holders, proofs };
         let reports = vec![GroupReport { group: GroupIndex(0), epoch, chunks: vec![chunk] }];
-        self.user.call(self.metadata, &CommitFile { file, nonce: NONCE, size: LENGTH.into(), reports }).await
+        self.user
+            .call(self.metadata, &CommitFile { edit: None, file, nonce: NONCE, size: LENGTH.into(), reports })
+            .await
     }
 
     /// Reports copies on the nodes `holders`. Requires that the report is refused and changes nothing.

@@ -318,6 +318,9 @@ mod tests {
         let name = FileName::new(format!("a/{id}")).unwrap();
         let (size, chunk_size) = (1, ChunkSize::default());
         let file = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
             file: FileId(id),
             name,
             size,

@@ -139,7 +139,7 @@ impl TreeUpload<'_> {
         let read = move || {
             let metadata = owned.metadata()?;
             let (modified, mode) = (metadata.modified()?.into(), Some(metadata.mode().into()));
-            Ok(FileAttributes { modified, mode, is_link: false })
+            Ok(FileAttributes { owner: None, modified, mode, is_link: false })
         };
         let attributes = self.world.scope.blocking(read).await.map_err(|_| stopped())?;
         let attributes = attributes.map_err(|cause: io::Error| Failure::local_file("read", path, &cause))?;
@@ -158,7 +158,7 @@ impl TreeUpload<'_> {
         let modified = move || owned.symlink_metadata()?.modified();
         let modified = self.world.scope.blocking(modified).await.map_err(|_| stopped())?;
         let modified = modified.map_err(|cause| Failure::local_file("read", path, &cause))?.into();
-        let attributes = FileAttributes { modified, mode: None, is_link: true };
+        let attributes = FileAttributes { owner: None, modified, mode: None, is_link: true };
         let target = Bytes::from(target.into_os_string().into_vec());
         match self.client.stat(FileTarget::Name(name.clone())).await {
             // Links are compared whatever their modification time, because they are short.

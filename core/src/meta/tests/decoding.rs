@@ -193,6 +193,7 @@ fn directories_that_contain_each_other_are_an_error() {
     assert_eq!(machine.state.pairs.insert(entry, outer.to_bytes()), Some(inner.to_bytes()));
     let own = super::super::key::directory(outer);
     let record = DirectoryRecord {
+        extended: Default::default(),
         replication: None,
         parent: inner,
         component: "d".to_owned(),

@@ -86,5 +86,13 @@ fn the_pages_of_a_listing_have_all_directories() {
     }
     let page = machine.list("a/d/", None, 9);
     let attributes = Some(WallTime(7).into());
-    assert_eq!(page.entries, [ListEntry::Directory(DirectoryInfo { name: name("a/d"), entries: 0, attributes })]);
+    assert_eq!(
+        page.entries,
+        [ListEntry::Directory(DirectoryInfo {
+            extended: Default::default(),
+            name: name("a/d"),
+            entries: 0,
+            attributes
+        })]
+    );
 }

@@ -77,7 +77,18 @@ impl Model {
     pub fn info(&self, file: FileId, size: u64) -> FileInfo {
         let Upload { request, name, .. } = &self.uploads[&file];
         let (name, chunk_size, attributes) = (name.clone(), request.chunk_size, request.attributes);
-        FileInfo { file, name, size, chunk_size, replication: 3, attributes, extents: 0 }
+        FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            file,
+            name,
+            size,
+            chunk_size,
+            replication: 3,
+            attributes,
+            extents: 0,
+            stored_bytes: size,
+        }
     }
 
     /// Returns the open upload with this nonce, or else the last file that had it.
@@ -105,7 +116,9 @@ impl Model {
                 Replace::Seen if seen == Some(*file) => Ok(()),
                 Replace::Seen => Err(Refusal::Replaced),
                 Replace::Never => Err(Refusal::NameExists),
-                Replace::Append | Replace::Splice(_) => unreachable!("the histories only replace whole files"),
+                Replace::Append | Replace::Splice(_) | Replace::Edit => {
+                    unreachable!("the histories only replace whole files")
+                }
             };
         }
         if self.is_directory(name) || self.is_below_file(name) { Err(Refusal::NameConflict) } else { Ok(()) }
@@ -131,7 +144,12 @@ impl Model {
             let below = self.names().filter(|name| is_below(name, directory));
             let children: BTreeSet<_> = below.map(|name| name[directory.len() + 1..].split('/').next()).collect();
             let (name, entries) = (FileName::new(directory.clone()).unwrap(), children.len() as u64);
-            ListEntry::Directory(DirectoryInfo { name, entries, attributes: Some(WallTime(7).into()) })
+            ListEntry::Directory(DirectoryInfo {
+                extended: Default::default(),
+                name,
+                entries,
+                attributes: Some(WallTime(7).into()),
+            })
         };
         let mut entries: Vec<_> = files.chain(self.directories.iter().map(directory)).collect();
         entries.sort_by_key(ListEntry::text);
@@ -301,7 +319,7 @@ impl Model {
     }
 
     pub fn store(&mut self, command: &StoreSmallFile) -> Result<FileInfo, Refusal> {
-        let StoreSmallFile { create, blob, until, nodes, chunk } = command;
+        let StoreSmallFile { create, blob, until, nodes, chunk, .. } = command;
         if let Some(upload) = self.uploads.get(&blob.file) {
             return match upload.state {
                 State::Committed(size) | State::Removed(_, size) if upload.request.nonce == create.nonce => {

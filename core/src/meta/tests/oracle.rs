@@ -166,7 +166,8 @@ fn command(step: &Step, model: &Model, log: &[Entry]) -> Command {
             });
             let nodes = nodes.iter().map(|node| group::PlacedNode { node: *node, generation: 0 });
             let nodes = if chunk.is_some() { nodes.collect() } else { vec![] };
-            StoreSmallFile { create, blob, until: ClusterTime(model.now + SMALL_FILE_MS), nodes, chunk }.into()
+            StoreSmallFile { edit: None, create, blob, until: ClusterTime(model.now + SMALL_FILE_MS), nodes, chunk }
+                .into()
         }
         Step::Delete { request, name, by_id } => {
             let id = model.visible.get(NAMES[*name]).map_or(FileId(77), |(file, _)| *file);
@@ -183,11 +184,18 @@ fn command(step: &Step, model: &Model, log: &[Entry]) -> Command {
         Step::Move { request, from, to } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
             let (from, to) = (name(PLACES[*from]), name(PLACES[*to]));
-            MoveName { request, first_tried, from, to }.into()
+            MoveName { replaces: false, request, first_tried, from, to }.into()
         }
         Step::MakeDirectory { request, place } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
-            MakeDirectory { request, first_tried, name: name(PLACES[*place]), attributes: WallTime(7).into() }.into()
+            MakeDirectory {
+                is_exclusive: false,
+                request,
+                first_tried,
+                name: name(PLACES[*place]),
+                attributes: WallTime(7).into(),
+            }
+            .into()
         }
         Step::RemoveDirectory { request, place, when_empty } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
@@ -270,7 +278,8 @@ fn expected(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
         | Command::UncountCopies(_)
         | Command::SetNodeMode(_)
         | Command::SetReplication(_)
-        | Command::RecordEvents(_) => {
+        | Command::RecordEvents(_)
+        | Command::SetAttributes(_) => {
             unreachable!("the histories have no such command")
         }
     }

@@ -234,8 +234,8 @@ proptest! {
                 Change::Upload(name, units) => put(&mut machine, name, Replace::Any, units),
                 Change::Append(name, units) => put(&mut machine, name, Replace::Append, units),
                 Change::Splice(name, units) => {
-                    let Ok(FileInfo { file, size, .. }) = machine.stat(names[name]) else { continue };
-                    let splice = Splice { version: file, offset: size / 3, length: size / 3 };
+                    let Ok(FileInfo { file, size, lineage, .. }) = machine.stat(names[name]) else { continue };
+                    let splice = Splice { version: file, edits: lineage.edits, offset: size / 3, length: size / 3 };
                     put(&mut machine, name, Replace::Splice(splice), units);
                 }
                 Change::Copy(from, to) => drop(copy(&mut machine, by_name(names[from]), names[to], Replace::Any)),

@@ -52,7 +52,7 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
         machine.state.gets.set(0);
         machine.state.scan_limit_max.set(0);
         let (request, first_tried) = (RequestId(1), ClusterTime(0));
-        let command = MoveName { request, first_tried, from: name("a/b"), to: name("c/d") }.into();
+        let command = MoveName { replaces: false, request, first_tried, from: name("a/b"), to: name("c/d") }.into();
         let entry = Entry { time: ClusterTime(0), command };
         let change = apply(&machine.state, &entry).unwrap();
         change.outcome.unwrap();
@@ -97,7 +97,13 @@ fn a_refused_move_changes_nothing() {
 fn a_repeated_move_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
     let moved = FileInfo { name: name("b"), ..machine.upload("a", 0) };
-    let command = MoveName { request: RequestId(1), first_tried: ClusterTime(0), from: name("a"), to: name("b") };
+    let command = MoveName {
+        replaces: false,
+        request: RequestId(1),
+        first_tried: ClusterTime(0),
+        from: name("a"),
+        to: name("b"),
+    };
     let done = Ok(MovedName::File(moved));
     assert_eq!(machine.apply(command.clone()), done);
     let other = machine.upload("a", 1);

@@ -19,7 +19,7 @@ fn small(machine: &Machine, file: FileId, text: &str) -> StoreSmallFile {
     let nodes = (1..=3).map(|node| group::PlacedNode { node: NodeId(node), generation: 0 }).collect();
     let (blob, until) = (BlobId { file, random: RANDOM }, ClusterTime(machine.now + SMALL_FILE_MS));
     let chunk = Some(chunk(0, 9, 0, &[1, 2]));
-    StoreSmallFile { create: create_request(file.0.into(), text), blob, until, nodes, chunk }
+    StoreSmallFile { edit: None, create: create_request(file.0.into(), text), blob, until, nodes, chunk }
 }
 
 /// Returns what the node should do with the only chunk of a file.
@@ -157,7 +157,7 @@ fn a_client_brings_back_what_the_leader_has_signed() {
     let prove =
         |node| nodes.key(NodeId(node)).unwrap().prove(chunk_id(file, ChunkIndex(0)), Epoch::FIRST, told.checksum);
     told.proofs = vec![prove(1), prove(2)];
-    let request = StoreFile { create: command.create.clone(), placement, permit, chunk: Some(told) };
+    let request = StoreFile { edit: None, create: command.create.clone(), placement, permit, chunk: Some(told) };
     assert_eq!(confirm_small_file(&nodes, CLIENT, request.clone()), Ok(command));
 
     assert_eq!(confirm_small_file(&nodes, "other", request.clone()), Err(Refusal::TokenInvalid));

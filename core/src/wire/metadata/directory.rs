@@ -20,6 +20,8 @@ pub struct MakeDirectory {
     pub name: FileName,
     /// The modification time and the permissions of the directory.
     pub attributes: FileAttributes,
+    /// If true, the request is refused if the directory exists.
+    pub is_exclusive: bool,
 }
 
 /// Removes a directory.

@@ -1,6 +1,6 @@
 //! Requests about committed files.
 
-use super::Replace;
+use super::{ExtendedAttributes, FileOwner, Lineage, Replace, Revision};
 use crate::checksum::Digest;
 use crate::id::{BlobId, Epoch, FileId, GroupIndex, NodeId, RequestId};
 use crate::mask::ChunkMask;
@@ -30,6 +30,26 @@ pub struct FileInfo {
     /// Number of extents, if the bytes of the file were not uploaded at once; otherwise zero. [`ListExtents`] returns
     /// them.
     pub extents: u32,
+    /// The size of the uploads that this version keeps stored, in bytes. Overwritten bytes count, and holes do not.
+    pub stored_bytes: u64,
+    /// How this version relates to earlier ones.
+    pub lineage: Lineage,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
+}
+
+impl FileInfo {
+    /// Returns the id of the bytes that this metadata describes.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        Revision { file: self.file, extents: self.extents }
+    }
+
+    /// Returns the id of the first version of the file. It stays the same when the file is edited or moved.
+    #[must_use]
+    pub fn origin(&self) -> FileId {
+        self.lineage.origin.unwrap_or(self.file)
+    }
 }
 
 /// The attributes of a source file, which downloads restore.
@@ -41,6 +61,8 @@ pub struct FileAttributes {
     pub mode: Option<FileMode>,
     /// True if the source is a symbolic link. The content of the file is then the target of the link.
     pub is_link: bool,
+    /// The owner. Absent unless a mount has set it.
+    pub owner: Option<FileOwner>,
 }
 
 /// The permissions of a file or directory for its owner, its group and others, and the sticky bit: the lowest ten bits of
@@ -71,7 +93,7 @@ impl Display for FileMode {
 impl From<WallTime> for FileAttributes {
     /// Returns the attributes of content that has no source file and was written at this time.
     fn from(written: WallTime) -> FileAttributes {
-        FileAttributes { modified: written.into(), mode: None, is_link: false }
+        FileAttributes { modified: written.into(), mode: None, is_link: false, owner: None }
     }
 }
 
@@ -96,18 +118,22 @@ pub struct StatFile {
 pub struct ListExtents {
     /// The id of the file version.
     pub file: FileId,
+    /// [`FileInfo::extents`] of the revision to read; absent for the current one.
+    pub extents: Option<u32>,
 }
 
 /// The extents of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtentList {
-    /// The extents in file order, at most [`EXTENTS_MAX`](crate::limit::EXTENTS_MAX).
+    /// The extents in file order, without what was overwritten. Bytes outside of them are zero.
     pub extents: Vec<Extent>,
 }
 
 /// Consecutive bytes of a file that were uploaded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
+    /// Offset of the first byte in the file.
+    pub offset: u64,
     /// The file version for which the bytes were uploaded.
     pub content: FileId,
     /// Number of bytes that were uploaded for that version. The file may have only a part of them.
@@ -230,8 +256,10 @@ pub struct MoveName {
     pub first_tried: ClusterTime,
     /// The current name of the file or directory.
     pub from: FileName,
-    /// The new name of the file or directory. No other file or directory can have this name.
+    /// The new name of the file or directory.
     pub to: FileName,
+    /// If true, a file can replace a file, and a directory can replace an empty directory.
+    pub replaces: bool,
 }
 
 /// The result of moving a file or directory.

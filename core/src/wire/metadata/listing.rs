@@ -1,6 +1,6 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{FileAttributes, FileInfo};
+use super::{ExtendedAttributes, FileAttributes, FileInfo};
 use crate::id::FileId;
 use crate::name::FileName;
 use crate::unit::ChunkSize;
@@ -31,6 +31,13 @@ pub struct ListLevel {
     pub limit: u32,
 }
 
+/// Requests the file or directory with a name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FindEntry {
+    /// The name, without a slash at the end.
+    pub name: FileName,
+}
+
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
@@ -59,9 +66,20 @@ pub struct DirectoryInfo {
     /// The attributes of a directory that a user has created. Absent if the directory exists only because of the files
     /// below it.
     pub attributes: Option<FileAttributes>,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
 }
 
 impl ListEntry {
+    /// Returns the size of the name and the extended attributes, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            ListEntry::File(info) => info.name.as_str().len() + info.extended.bytes(),
+            ListEntry::Directory(info) => info.name.as_str().len() + 1 + info.extended.bytes(),
+        }
+    }
+
     /// Returns the whole name of the file or directory. The name of a directory ends with a slash.
     #[must_use]
     pub fn text(&self) -> String {
@@ -115,7 +133,7 @@ pub enum RemovalReason {
     Deleted,
     /// The name belongs to another file.
     Replaced,
-    /// A range of the file was replaced. The name belongs to the version with the change.
+    /// A range of the file was replaced. The name belongs to the version with the change. Drafts have this reason too.
     Edited,
 }
 

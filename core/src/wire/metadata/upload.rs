@@ -1,6 +1,6 @@
 //! Requests that upload a file: open the upload, assign storage nodes to its chunks, and commit the file.
 
-use super::FileAttributes;
+use super::{Edit, FileAttributes};
 use crate::checksum::Digest;
 use crate::id::{BlobId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
 use crate::name::FileName;
@@ -33,7 +33,7 @@ pub struct CreateFile {
 pub enum Replace {
     /// The commit succeeds only if the name is free.
     Never,
-    /// Replaces the version that has the name when the upload is opened, but no later one, and only if nobody appends to
+    /// Replaces the version that has the name when the upload is opened, but no later one, and only if nobody changes
     /// it meanwhile (compare-and-swap). To replace a version that was read before, use [`Splice`].
     Seen,
     /// Replaces any version, so the last commit wins.
@@ -43,6 +43,8 @@ pub enum Replace {
     Append,
     /// Replaces a range of a file by the uploaded bytes.
     Splice(Splice),
+    /// The commit has an [`Edit`], which says where the bytes go. The name only selects the number of copies.
+    Edit,
 }
 
 /// A range of a file to replace. Bytes that are appended to the file meanwhile are kept.
@@ -50,6 +52,8 @@ pub enum Replace {
 pub struct Splice {
     /// The file version that must have the name when the upload is committed (compare-and-swap).
     pub version: FileId,
+    /// [`Lineage::edits`](super::Lineage::edits) of this version, which must not have changed either.
+    pub edits: u64,
     /// Offset of the first byte to replace.
     pub offset: u64,
     /// Number of bytes to replace. The upload can have more or fewer.
@@ -167,6 +171,8 @@ pub struct CommitFile {
     pub size: u64,
     /// The chunks that became durable since the last request.
     pub reports: Vec<GroupReport>,
+    /// Where the bytes go, for an upload with `Replace::Edit`.
+    pub edit: Option<Box<Edit>>,
 }
 
 /// Requests an id and storage nodes for a small file: one chunk of at most [`SMALL_FILE_BYTES_MAX`], or nothing. The client
@@ -175,7 +181,7 @@ pub struct CommitFile {
 /// [`SMALL_FILE_BYTES_MAX`]: crate::limit::SMALL_FILE_BYTES_MAX
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrepareFile {
-    /// The name and the properties of the file. [`Replace::Never`] and [`Replace::Any`] are possible.
+    /// The name and the properties of the file. [`Replace::Seen`] and [`Replace::Splice`] are not possible.
     pub create: CreateFile,
 }
 
@@ -201,4 +207,6 @@ pub struct StoreFile {
     pub permit: Token,
     /// The only chunk of the file; absent if the file is empty.
     pub chunk: Option<ChunkReport>,
+    /// Where the bytes go, for an upload with `Replace::Edit`.
+    pub edit: Option<Box<Edit>>,
 }

@@ -20,6 +20,7 @@ mod stop;
 
 pub use fault::follow_faults;
 pub use layout::Layout;
+pub use process::Process;
 pub use shape::Shape;
 
 use crate::certificate::CertificateDirectory;
@@ -33,7 +34,6 @@ use dfs_transport::world::World;
 use lock::DirectoryLock;
 use missing::MissingNodes;
 use parking_lot::Mutex;
-use process::Process;
 use ready::Starts;
 use record::ClusterRecord;
 use std::collections::{BTreeMap, BTreeSet};

@@ -50,7 +50,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Exit {
-    let command_line = match CommandLine::try_parse() {
+    let command_line = match verb::mount::fstab::arguments().and_then(CommandLine::try_parse_from) {
         Ok(command_line) => command_line,
         Err(error) => {
             // Clap also returns the output of --help and --version as an error.

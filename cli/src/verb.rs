@@ -16,6 +16,7 @@ mod fsck;
 mod list;
 mod man;
 mod meta;
+pub mod mount;
 mod r#move;
 mod node;
 pub mod nodes;
@@ -26,6 +27,7 @@ mod sim;
 mod stat;
 mod status;
 mod top;
+mod umount;
 mod undelete;
 mod upload;
 mod verify;
@@ -64,6 +66,10 @@ pub enum Verb {
     Mkdir(directory::MakeDirectoryArgs),
     /// Remove an empty directory
     Rmdir(directory::RemoveDirectoryArgs),
+    /// Mount the cluster as a directory
+    Mount(mount::MountArgs),
+    /// Unmount the cluster when everything is stored
+    Umount(umount::UmountArgs),
     /// Show the state of the cluster
     Status(status::StatusArgs),
     /// Show the state of the nodes, or remove one
@@ -120,6 +126,8 @@ impl Verb {
             Verb::Verify(arguments) => arguments.run(),
             Verb::Mkdir(arguments) => arguments.run(),
             Verb::Rmdir(arguments) => arguments.run(),
+            Verb::Mount(arguments) => arguments.run(),
+            Verb::Umount(arguments) => arguments.run(),
             Verb::Status(arguments) => arguments.run(),
             Verb::Nodes(arguments) => arguments.run(),
             Verb::Why(arguments) => arguments.run(),

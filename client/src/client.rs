@@ -405,7 +405,7 @@ impl Client {
         let snapshot = FileSnapshot::new(file.clone());
         let has_room = snapshot.extents(&self.0).await?.len() + 2 <= EXTENTS_MAX as usize;
         let version = if has_room { file.file } else { upload::merge(&self.0, snapshot).await?.file };
-        let splice = Splice { version, edits: file.lineage.edits, offset: range.start, length };
+        let splice = Splice { version, last_edit: file.lineage.last_edit, offset: range.start, length };
         let attributes = FileAttributes { modified: self.0.world.wall_clock.now().into(), ..file.attributes };
         let request = UploadRequest {
             chunk_size: file.chunk_size,

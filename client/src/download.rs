@@ -156,7 +156,7 @@ impl FileReader {
     /// # Errors
     /// The same as for [`FileReader::next`].
     pub async fn read_all(mut self) -> Result<Vec<u8>, ClientError> {
-        let mut content = Vec::with_capacity(usize::try_from(self.remaining).unwrap_or(usize::MAX));
+        let mut content = Vec::with_capacity(self.remaining.min(CLIENT_IN_FLIGHT_BYTES as u64) as usize);
         while let Some(bytes) = self.next().await? {
             content.extend_from_slice(&bytes);
         }

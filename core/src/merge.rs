@@ -33,9 +33,11 @@ pub fn uploaded_bytes(ranges: &[EditedRange]) -> u64 {
 /// Returns true if a file should be edited in place. `size` is its size afterwards, in bytes.
 #[must_use]
 pub fn fits_in_place(file: &FileInfo, changed: &[EditedRange], size: u64) -> bool {
+    let holes: u64 = changed.iter().filter(|range| range.is_hole).map(|range| range.span.length).sum();
     // The first edit adds an extent for the old bytes, and a new size may need one.
     file.extents as usize + changed.len() + 2 <= EXTENTS_MAX as usize
-        && file.stored_bytes + uploaded_bytes(changed) <= size.saturating_mul(2).saturating_add(WASTED_BYTES_MAX)
+        && file.stored_bytes + uploaded_bytes(changed)
+            <= size.saturating_sub(holes).saturating_mul(2).saturating_add(WASTED_BYTES_MAX)
 }
 
 /// Returns the ranges of an edit that makes a new version of `size` bytes. They contain the `changed` ones, what is left of

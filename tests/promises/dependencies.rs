@@ -11,8 +11,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-transport", &["dfs-core"]),
     ("dfs-actors", &["dfs-core", "dfs-transport"]),
     ("dfs-client", &["dfs-core", "dfs-transport"]),
+    ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client"]),
-    ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
+    ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes"]),
     ("dfs-sim", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client", "dfs-nodes"]),
     ("dfs-tests", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli"]),
 ];
@@ -22,6 +23,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["dfs-actors"]),
     ("ractor", &["dfs-actors"]),
     ("fjall", &["dfs-actors"]),
+    ("fuser", &["dfs-mount"]),
     ("rcgen", &["dfs-transport"]),
     ("clap", &["dfs-cli", "dfs-sim"]),
 ];

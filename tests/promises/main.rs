@@ -16,6 +16,7 @@ mod limits;
 mod members;
 mod metadata;
 mod metrics;
+mod mount;
 mod names;
 mod operation;
 mod peer;

@@ -93,7 +93,8 @@ async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
     };
     let ranges = client.extents(info.file).await?.extents.iter().map(range).collect();
     let Some(worst) = client.explain(ranges).await? else {
-        return Ok(vec![("file", format!("{} is empty, and needs no storage node", info.name))]);
+        let what = if info.size == 0 { "empty" } else { "one hole" };
+        return Ok(vec![("file", format!("{} is {what}, and needs no storage node", info.name))]);
     };
     let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
     Ok([vec![("file", line)], chunk(client, &worst).await?].concat())

@@ -7,7 +7,7 @@ use super::record::{DirectoryRecord, read_referred};
 use super::transaction::Transaction;
 use super::tree::{self, NameLookup};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{MakeDirectory, RemoveDirectory};
+use crate::wire::metadata::{FileAttributes, MakeDirectory, RemoveDirectory};
 
 /// Creates a directory with its parents. If the directory exists, only changes its attributes, unless the new ones have
 /// no permissions.
@@ -19,7 +19,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<(), Met
             let own = key::directory(directory);
             let record: DirectoryRecord = read_referred(&tx.state, &own)?;
             if record.kept.is_none() || request.attributes.mode.is_some() {
-                tx.put(own, &DirectoryRecord { kept: Some(request.attributes), ..record });
+                let owner = request.attributes.owner.or(record.kept.and_then(|kept| kept.owner));
+                tx.put(own, &DirectoryRecord { kept: Some(FileAttributes { owner, ..request.attributes }), ..record });
             }
             Ok(())
         }

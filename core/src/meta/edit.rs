@@ -5,7 +5,7 @@ use super::record::{ExtentRecord, FileRecord, NameClaim, RemovedFile};
 use super::removal::{self, RemovalGrace};
 use super::transaction::Transaction;
 use super::upload::CompleteUpload;
-use super::{extent, key, layout, tree, version};
+use super::{extent, key, layout, replication, tree, version};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Edit, EditTarget, EditedRange, FileInfo, RemovalReason, Replace, Revision};
@@ -15,22 +15,22 @@ pub fn commit(tx: &mut Transaction<'_>, mut upload: CompleteUpload, edit: &Edit)
     let changed = changed_extents(&upload, edit)?;
     upload.record.attributes = edit.attributes.apply(upload.record.attributes);
     let base = edit.base.ok_or(Refusal::Malformed);
-    let (replaced, edits) = match &edit.target {
+    let (replaced, is_edit) = match &edit.target {
         EditTarget::InPlace => return in_place(tx, upload, edit, changed),
         EditTarget::Draft => return draft(tx, upload, edit, changed),
         EditTarget::Name(name, replace) => {
             return named(tx, CompleteUpload { name: name.clone(), ..upload }, edit, changed, *replace);
         }
-        EditTarget::Successor(replaced) => (*replaced, 1),
-        EditTarget::Merge => (base?, 0),
+        EditTarget::Successor(replaced) => (*replaced, true),
+        EditTarget::Merge => (base?, false),
     };
     let old = current(tx, replaced)?;
     upload.record.attributes = edit.attributes.apply(old.attributes);
     // `undelete` passes over edited versions.
     let reason =
         if edit.base == Some(replaced) || old.size == 0 { RemovalReason::Edited } else { RemovalReason::Replaced };
-    let extents = all_extents(tx, edit, changed)?;
-    let upload = CompleteUpload { name: old.name, ..upload }.following(tx, old.file, edits)?;
+    let upload = CompleteUpload { name: old.name, ..upload }.following(tx, old.file, is_edit)?;
+    let extents = all_extents(tx, &upload, edit, changed)?;
     upload.publish(tx, (&extents, edit.size), Some((old.file, reason)))
 }
 
@@ -48,9 +48,10 @@ fn in_place(
         changed.extend(ExtentRecord::hole(old.size..edit.size));
     }
     let is_append = changed.iter().all(|extent| extent.span.offset >= old.size);
+    let last_edit = if is_append { old.lineage.last_edit } else { Some(upload.file) };
     extent::add(tx, CompleteUpload { name: old.name, ..upload }, old.file, (&changed, edit.size), |record| {
         record.attributes = edit.attributes.apply(record.attributes);
-        record.lineage.edits += u64::from(!is_append);
+        record.lineage.last_edit = last_edit;
     })
 }
 
@@ -68,7 +69,7 @@ fn named(
         _ => return Err(Refusal::Malformed.into()),
     };
     let replaced = version::check(&tx.state, &upload.name, claim)?;
-    let extents = all_extents(tx, edit, changed)?;
+    let extents = all_extents(tx, &upload, edit, changed)?;
     upload.publish(tx, (&extents, edit.size), replaced.map(|replaced| (replaced, RemovalReason::Replaced)))
 }
 
@@ -78,8 +79,8 @@ fn draft(
     edit: &Edit,
     changed: Vec<ExtentRecord>,
 ) -> Result<FileInfo, MetadataError> {
+    let extents = all_extents(tx, &upload, edit, changed)?;
     let CompleteUpload { file, record, name, nonce, size: uploaded } = upload;
-    let extents = all_extents(tx, edit, changed)?;
     let record = extent::write(tx, (file, record), (uploaded, edit.size), &extents)?;
     let info = record.info(file, name.clone(), edit.size);
     let removed = RemovedFile { at: tx.counters.time, reason: RemovalReason::Edited, name, size: edit.size, nonce };
@@ -115,9 +116,10 @@ fn changed_extents(upload: &CompleteUpload, edit: &Edit) -> Result<Vec<ExtentRec
     if from == upload.size { Ok(extents) } else { Err(Refusal::Malformed) }
 }
 
-/// Returns the extents of a new version: the changed ones, and what they leave of the base.
+/// Returns the extents of a new version: the changed ones, and what they leave of the base, which gets enough copies.
 fn all_extents(
-    tx: &Transaction<'_>,
+    tx: &mut Transaction<'_>,
+    upload: &CompleteUpload,
     edit: &Edit,
     changed: Vec<ExtentRecord>,
 ) -> Result<Vec<ExtentRecord>, MetadataError> {
@@ -127,6 +129,9 @@ fn all_extents(
         RemovalGrace::read(&tx.state, tx.counters.time)?.readable_size(&record).ok_or(Refusal::NotFound)?;
         let known = extent::extents(&tx.state, base.file, &record, Some(base.extents))?;
         extents.extend(layout::cut(&known, 0..edit.size, 0));
+        if record.asked_replication < upload.record.asked_replication {
+            replication::adjust_extents(tx, &extents, upload.record.asked_replication)?;
+        }
     }
     extents.extend(changed);
     Ok(layout::visible(&extents))

@@ -23,7 +23,8 @@ use crate::limit::EXTENTS_MAX;
 use crate::refusal::Refusal;
 use crate::repair::FileStatus;
 use crate::wire::metadata::{
-    CopyFile, Extent, ExtentList, FileInfo, FileTarget, Lineage, ListExtents, RemovalReason, Replace, Splice,
+    CopyFile, Extent, ExtentList, FileAttributes, FileInfo, FileTarget, Lineage, ListExtents, RemovalReason, Replace,
+    Splice,
 };
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -85,7 +86,7 @@ pub(super) fn write(
     for used in others(file, extents) {
         stored += read_referred::<FileRecord>(&tx.state, &key::file(used))?.uploaded_bytes().unwrap_or(0);
     }
-    let first = RevisionRecord { size, extents: count, edits: record.lineage.edits };
+    let first = RevisionRecord { size, extents: count, last_edit: record.lineage.last_edit };
     Ok(FileRecord { content: FileContent::Extents { count, uploaded, stored, first }, ..record })
 }
 
@@ -148,7 +149,7 @@ pub fn appended(view: &dyn StateReader, appended: &AppendedContent) -> Result<Fi
 }
 
 /// Replaces a range of a file by the content of a complete upload, as a new version.
-pub fn splice(tx: &mut Transaction<'_>, upload: CompleteUpload, splice: Splice) -> Result<FileInfo, MetadataError> {
+pub fn splice(tx: &mut Transaction<'_>, mut upload: CompleteUpload, splice: Splice) -> Result<FileInfo, MetadataError> {
     let Splice { version, offset, length, .. } = splice;
     let (old, CommittedFile { size, .. }) = read_named(&tx.state, version)?;
     let end = offset.checked_add(length).filter(|end| *end <= size).ok_or(Refusal::Malformed)?;
@@ -157,7 +158,8 @@ pub fn splice(tx: &mut Transaction<'_>, upload: CompleteUpload, splice: Splice) 
     let inserted = ExtentRecord::whole(upload.file, offset, upload.size);
     let after = layout::cut(&known, end..size, offset + upload.size);
     let new: Vec<ExtentRecord> = layout::cut(&known, 0..offset, 0).chain(inserted).chain(after).collect();
-    upload.following(tx, version, 1)?.publish(tx, (&new, new_size), Some((version, RemovalReason::Edited)))
+    upload.record.attributes = FileAttributes { modified: upload.record.attributes.modified, ..old.attributes };
+    upload.following(tx, version, true)?.publish(tx, (&new, new_size), Some((version, RemovalReason::Edited)))
 }
 
 /// Creates a file with the bytes of another one. Both use the same chunks.

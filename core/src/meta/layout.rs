@@ -25,8 +25,8 @@ pub struct RevisionRecord {
     pub size: u64,
     /// The number of extents.
     pub extents: u32,
-    /// How often the file was edited.
-    pub edits: u64,
+    /// The upload that has edited the file last.
+    pub last_edit: Option<FileId>,
 }
 
 impl Record for ExtentRecord {

@@ -249,8 +249,8 @@ pub enum NameClaim {
         seen: Option<FileId>,
         /// The size of this version then. If somebody has appended bytes since, the commit is refused.
         size: u64,
-        /// How often the file was edited until then.
-        edits: u64,
+        /// The upload that had edited the file last.
+        last_edit: Option<FileId>,
     },
     /// The commit succeeds, whichever version has the name.
     ReplaceAny,
@@ -321,7 +321,7 @@ impl FileRecord {
 
     /// Returns the metadata of one revision of this version.
     pub fn info_at(&self, file: FileId, name: FileName, revision: RevisionRecord) -> FileInfo {
-        let RevisionRecord { size, extents, edits } = revision;
+        let RevisionRecord { size, extents, last_edit } = revision;
         FileInfo {
             file,
             name,
@@ -334,7 +334,7 @@ impl FileRecord {
                 FileContent::Whole => size,
                 FileContent::Extents { stored, .. } => stored,
             },
-            lineage: Lineage { edits, ..self.lineage },
+            lineage: Lineage { last_edit, ..self.lineage },
             extended: self.extended.clone(),
         }
     }
@@ -358,7 +358,7 @@ impl FileRecord {
             FileContent::Whole => 0,
             FileContent::Extents { count, .. } => count,
         };
-        RevisionRecord { size, extents, edits: self.lineage.edits }
+        RevisionRecord { size, extents, last_edit: self.lineage.last_edit }
     }
 
     /// Returns the revision that this version had when it was committed. `size` is its present size.

@@ -4,7 +4,7 @@
 
 use super::error::{MetadataError, StateError};
 use super::group::GroupRecord;
-use super::record::{DirectoryRecord, FileRecord, FileState, group_count, read_named, read_referred};
+use super::record::{DirectoryRecord, ExtentRecord, FileRecord, FileState, group_count, read_named, read_referred};
 use super::transaction::Transaction;
 use super::tree::{self, NameLookup};
 use super::view::StateReader;
@@ -77,9 +77,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replica
             let (record, _) = read_named(&tx.state, file)?;
             let extents = extent::extents(&tx.state, file, &record, None)?;
             tx.put(key::file(file), &FileRecord { asked_replication: asked, ..record });
-            let contents: BTreeSet<FileId> = extents.iter().filter_map(|extent| extent.content).collect();
-            let mut room = REPLICATED_GROUPS_MAX;
-            contents.into_iter().try_for_each(|content| adjust(tx, content, asked, &mut room))?;
+            adjust_extents(tx, &extents, asked)?;
         }
         NameLookup::Directory { directory, .. } => {
             let record: DirectoryRecord = read_referred(&tx.state, &key::directory(directory))?;
@@ -89,6 +87,13 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replica
         NameLookup::Free | NameLookup::BelowFile => {}
     }
     show_replication(&tx.state, name)
+}
+
+/// Does what [`adjust`] does for the contents of these extents.
+pub fn adjust_extents(tx: &mut Transaction<'_>, extents: &[ExtentRecord], asked: u8) -> Result<(), MetadataError> {
+    let contents: BTreeSet<FileId> = extents.iter().filter_map(|extent| extent.content).collect();
+    let mut room = REPLICATED_GROUPS_MAX;
+    contents.into_iter().try_for_each(|content| adjust(tx, content, asked, &mut room))
 }
 
 /// Gives the chunks of a content the `asked` number of copies, or more if another file needs them. `room` is the number of

@@ -22,7 +22,7 @@ use super::transaction::Transaction;
 use super::upload::CompleteUpload;
 use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
-use crate::limit::{RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
 use crate::time::ClusterTime;
@@ -109,8 +109,13 @@ pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileI
         Replace::Seen | Replace::Splice(_) => return Err(Refusal::Malformed.into()),
     };
     let settings = tx.cluster()?.settings;
-    let replication =
-        replication::of_new_file(&tx.state, &create.name, create.replication, &settings, tx.counters.storage_nodes)?;
+    let replication = match (claim, create.replication) {
+        // The file may have more copies than there are nodes now.
+        (NameClaim::Append | NameClaim::Edit, Some(copies @ 1..=REPLICATION_MAX)) => copies,
+        _ => {
+            replication::of_new_file(&tx.state, &create.name, create.replication, &settings, tx.counters.storage_nodes)?
+        }
+    };
     if let Some(chunk) = chunk {
         let group = group(tx, nodes, replication, (chunk, create.chunk_size))?;
         tx.put_group(blob.file, CHUNK.group(), &group, replication)?;

@@ -214,15 +214,18 @@ impl CompleteUpload {
         Ok(CompleteUpload { record, ..self })
     }
 
-    /// Prepares the upload to be the next version of the file `old`, after this many `edits`.
+    /// Prepares the upload to be the next version of the file `old`. `is_edit` is false if its bytes stay the same.
     pub fn following(
         mut self,
         tx: &mut Transaction<'_>,
         old: FileId,
-        edits: u64,
+        is_edit: bool,
     ) -> Result<CompleteUpload, MetadataError> {
         let FileRecord { lineage, extended, .. } = read_named(&tx.state, old)?.0;
-        self.record.lineage = Lineage { origin: lineage.origin.or(Some(old)), edits: lineage.edits + edits };
+        self.record.lineage = Lineage {
+            origin: lineage.origin.or(Some(old)),
+            last_edit: is_edit.then_some(self.file).or(lineage.last_edit),
+        };
         self.record.extended = extended;
         self.raised_to(tx, old)
     }

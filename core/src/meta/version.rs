@@ -26,7 +26,7 @@ pub fn claim(view: &dyn StateReader, name: &FileName, replace: Replace) -> Resul
         (Some(present), Replace::Append) if is_link(view, present)? => Err(Refusal::NameConflict.into()),
         (_, Replace::Append) => Ok(NameClaim::Append),
         (Some(present), Replace::Splice(splice))
-            if present == splice.version && edits_of(view, present)? == splice.edits =>
+            if present == splice.version && last_edit_of(view, present)? == splice.last_edit =>
         {
             let size = size_of(view, present)?;
             let fits = splice.offset.checked_add(splice.length).is_some_and(|end| end <= size);
@@ -37,9 +37,9 @@ pub fn claim(view: &dyn StateReader, name: &FileName, replace: Replace) -> Resul
         (Some(present), Replace::Seen) => Ok(NameClaim::Replace {
             seen: Some(present),
             size: size_of(view, present)?,
-            edits: edits_of(view, present)?,
+            last_edit: last_edit_of(view, present)?,
         }),
-        (None, Replace::Seen) => Ok(NameClaim::Replace { seen: None, size: 0, edits: 0 }),
+        (None, Replace::Seen) => Ok(NameClaim::Replace { seen: None, size: 0, last_edit: None }),
         (None, Replace::Never) => Ok(NameClaim::New),
         (Some(_), Replace::Never) => Err(Refusal::NameExists.into()),
     }
@@ -54,8 +54,8 @@ fn size_of(view: &dyn StateReader, file: FileId) -> Result<u64, MetadataError> {
     Ok(read_named(view, file)?.1.size)
 }
 
-fn edits_of(view: &dyn StateReader, file: FileId) -> Result<u64, MetadataError> {
-    Ok(read_named(view, file)?.0.lineage.edits)
+fn last_edit_of(view: &dyn StateReader, file: FileId) -> Result<Option<FileId>, MetadataError> {
+    Ok(read_named(view, file)?.0.lineage.last_edit)
 }
 
 /// Returns the version that a commit with this claim replaces or extends, or `None` if the name is free. Fails if the
@@ -63,15 +63,15 @@ fn edits_of(view: &dyn StateReader, file: FileId) -> Result<u64, MetadataError> 
 pub fn check(view: &dyn StateReader, name: &FileName, claim: NameClaim) -> Result<Option<FileId>, MetadataError> {
     match (tree::occupant(view, name)?, claim) {
         (present, NameClaim::Splice(splice))
-            if present == Some(splice.version) && edits_of(view, splice.version)? == splice.edits =>
+            if present == Some(splice.version) && last_edit_of(view, splice.version)? == splice.last_edit =>
         {
             Ok(present)
         }
         (_, NameClaim::Splice(_)) => Err(Refusal::Replaced.into()),
         (_, NameClaim::Edit) => Err(Refusal::Malformed.into()),
         (None, _) => Ok(None),
-        (Some(present), NameClaim::Replace { seen: Some(seen), size, edits })
-            if present == seen && size_of(view, present)? == size && edits_of(view, present)? == edits =>
+        (Some(present), NameClaim::Replace { seen: Some(seen), size, last_edit })
+            if present == seen && size_of(view, present)? == size && last_edit_of(view, present)? == last_edit =>
         {
             Ok(Some(present))
         }

@@ -53,7 +53,7 @@ fn nothing_that_compares_overlooks_an_edit_in_place() {
     assert_eq!((new.file, new.size, new.stored_bytes), (old.file, 100, 110));
     assert_eq!(edit(&mut machine, overwrite(&old, 30..40)), Err(Refusal::Replaced));
     assert_eq!(machine.apply(commit_request(seen.file, 999, 0, Vec::new())), Err(Refusal::Replaced));
-    let splice = Splice { version: old.file, edits: 0, offset: 0, length: 1 };
+    let splice = Splice { version: old.file, last_edit: None, offset: 0, length: 1 };
     assert_eq!(upload(&mut machine, "a", Replace::Splice(splice), 1), Err(Refusal::Replaced));
     machine.delete(1, by_name("a")).unwrap();
     assert_eq!(edit(&mut machine, overwrite(&new, 0..1)), Err(Refusal::Replaced));

@@ -63,7 +63,7 @@ fn an_append_extends_the_file_that_has_the_name_at_the_commit() {
 fn a_splice_replaces_a_range_of_the_version_that_was_seen_and_keeps_what_was_appended_since() {
     let mut machine = Machine::with_nodes(3);
     let old = upload(&mut machine, "a", Replace::Never, 100).unwrap();
-    let splice = |offset, length| Replace::Splice(Splice { edits: 0, version: old.file, offset, length });
+    let splice = |offset, length| Replace::Splice(Splice { last_edit: None, version: old.file, offset, length });
     let beyond = upload(&mut machine, "a", splice(90, 11), 1);
     assert_eq!(beyond, Err(Refusal::Malformed));
     upload(&mut machine, "a", Replace::Append, 7).unwrap();
@@ -74,7 +74,7 @@ fn a_splice_replaces_a_range_of_the_version_that_was_seen_and_keeps_what_was_app
     assert_eq!((appended.1, appended.2), (0, 7));
     assert_eq!(upload(&mut machine, "a", splice(0, 0), 1), Err(Refusal::Replaced));
     assert_eq!(machine.totals(), [1, new.size, 0, 3]);
-    let whole = Replace::Splice(Splice { version: new.file, edits: 1, offset: 0, length: new.size });
+    let whole = Replace::Splice(Splice { version: new.file, last_edit: Some(new.file), offset: 0, length: new.size });
     assert_eq!(upload(&mut machine, "a", whole, 20).unwrap().extents, 0, "nothing of the old version is left");
 }
 
@@ -132,7 +132,7 @@ fn a_file_has_a_limited_number_of_extents() {
     assert_eq!(upload(&mut machine, "log", Replace::Append, 1), Err(Refusal::TooManyExtents));
     let log = machine.stat("log").unwrap();
     assert_eq!((log.size, log.extents), (EXTENTS_MAX.into(), EXTENTS_MAX));
-    let merge = Replace::Splice(Splice { edits: 0, version: log.file, offset: 0, length: log.size });
+    let merge = Replace::Splice(Splice { last_edit: None, version: log.file, offset: 0, length: log.size });
     assert_eq!(upload(&mut machine, "log", merge, EXTENTS_MAX).unwrap().extents, 0);
     assert!(upload(&mut machine, "log", Replace::Append, 1).is_ok());
 }
@@ -170,7 +170,7 @@ proptest! {
                 Change::Splice(from, to, units) => {
                     let [from, to] = [from.min(to), from.max(to)].map(|place| expected.len() * place / 1000);
                     let [offset, length] = [from, to - from].map(|units| units as u64 * u64::from(UNIT));
-                    let replace = Replace::Splice(Splice { version: file, edits: machine.stat("a").unwrap().lineage.edits, offset, length });
+                    let replace = Replace::Splice(Splice { version: file, last_edit: machine.stat("a").unwrap().lineage.last_edit, offset, length });
                     file = upload(&mut machine, "a", replace, units * UNIT).unwrap().file;
                     expected.splice(from..to, (0..units.into()).map(|unit| (file, unit)));
                 }

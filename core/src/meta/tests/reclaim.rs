@@ -235,7 +235,7 @@ proptest! {
                 Change::Append(name, units) => put(&mut machine, name, Replace::Append, units),
                 Change::Splice(name, units) => {
                     let Ok(FileInfo { file, size, lineage, .. }) = machine.stat(names[name]) else { continue };
-                    let splice = Splice { version: file, edits: lineage.edits, offset: size / 3, length: size / 3 };
+                    let splice = Splice { version: file, last_edit: lineage.last_edit, offset: size / 3, length: size / 3 };
                     put(&mut machine, name, Replace::Splice(splice), units);
                 }
                 Change::Copy(from, to) => drop(copy(&mut machine, by_name(names[from]), names[to], Replace::Any)),

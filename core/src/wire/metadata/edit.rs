@@ -14,6 +14,10 @@ pub struct Revision {
     pub file: FileId,
     /// The number of extents that the version had then.
     pub extents: u32,
+    /// Its size then, in bytes. After a recovery of the metadata, a number of extents can occur again.
+    pub size: u64,
+    /// [`Lineage::last_edit`] then.
+    pub last_edit: Option<FileId>,
 }
 
 /// How a file version relates to earlier ones.
@@ -21,8 +25,8 @@ pub struct Revision {
 pub struct Lineage {
     /// The first version of the file, if edits have made this version from it.
     pub origin: Option<FileId>,
-    /// How often the file was edited since the first version. Appends and merges do not count: they change no existing byte.
-    pub edits: u64,
+    /// The id of the upload that has edited the file last. Appends and merges do not count: they change no existing byte.
+    pub last_edit: Option<FileId>,
 }
 
 /// What the commit of an upload with [`Replace::Edit`] does.

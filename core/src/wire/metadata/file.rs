@@ -42,7 +42,7 @@ impl FileInfo {
     /// Returns the id of the bytes that this metadata describes.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        Revision { file: self.file, extents: self.extents }
+        Revision { file: self.file, extents: self.extents, size: self.size, last_edit: self.lineage.last_edit }
     }
 
     /// Returns the id of the first version of the file. It stays the same when the file is edited or moved.

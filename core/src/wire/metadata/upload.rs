@@ -52,8 +52,8 @@ pub enum Replace {
 pub struct Splice {
     /// The file version that must have the name when the upload is committed (compare-and-swap).
     pub version: FileId,
-    /// [`Lineage::edits`](super::Lineage::edits) of this version, which must not have changed either.
-    pub edits: u64,
+    /// [`Lineage::last_edit`](super::Lineage::last_edit) of this version, which must not have changed either.
+    pub last_edit: Option<FileId>,
     /// Offset of the first byte to replace.
     pub offset: u64,
     /// Number of bytes to replace. The upload can have more or fewer.

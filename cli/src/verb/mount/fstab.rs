@@ -1,0 +1,56 @@
+//! `mount.dfs`: under this name, the program takes the arguments that mount(8) gives to its helpers.
+
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
+use std::ffi::OsString;
+use std::path::Path;
+
+/// Options that only concern mount(8) and systemd, or that make no difference.
+const IGNORED: &[&str] = &[
+    "defaults", "rw", "auto", "noauto", "nofail", "_netdev", "nouser", "exec", "async", "dev", "nodev", "suid",
+    "nosuid", "noatime", "relatime",
+];
+/// Options that `dfs-cli mount` has too.
+const PASSED: &[&str] =
+    &["prefix", "allow_other", "refuse_locks", "lock_files", "noexec", "temp_dir", "log", "timeout"];
+
+/// Mount a cluster, for `mount -t dfs` and /etc/fstab
+#[derive(Debug, Parser)]
+#[command(name = "mount.dfs")]
+struct HelperArgs {
+    /// Cluster directory or cluster file
+    cluster: OsString,
+    /// Local directory on which to mount the cluster
+    directory: OsString,
+    /// ro, prefix=NAME, allow_other, refuse_locks, lock_files, noexec, temp_dir=DIR, log=FILE, timeout=TIME
+    #[arg(short, value_delimiter = ',')]
+    options: Vec<String>,
+    /// Ignore unknown options
+    #[arg(short)]
+    sloppy: bool,
+    #[arg(short = 'n', short_alias = 'v', action = clap::ArgAction::Count, hide = true)]
+    _ignored: u8,
+}
+
+/// Returns the command line of this process. That of `mount.dfs` is translated into one of `dfs-cli`.
+pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
+    let given: Vec<OsString> = std::env::args_os().collect();
+    if given.first().is_none_or(|program| !Path::new(program).ends_with("mount.dfs")) {
+        return Ok(given);
+    }
+    let helper = HelperArgs::try_parse_from(given)?;
+    let mut arguments: Vec<OsString> = ["dfs-cli", "mount", "--detach", "--cluster"].map(Into::into).into();
+    arguments.extend([helper.cluster, helper.directory]);
+    for option in helper.options {
+        let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
+        if name == "ro" {
+            arguments.push("--read-only".into());
+        } else if PASSED.contains(&name) {
+            arguments.push(format!("--{}{value}", name.replace('_', "-")).into());
+        } else if !(helper.sloppy || IGNORED.contains(&name) || name.starts_with("x-")) {
+            let message = format!("unknown option {name}; the options are ro, {}", PASSED.join(", "));
+            return Err(HelperArgs::command().error(ErrorKind::InvalidValue, message));
+        }
+    }
+    Ok(arguments)
+}

@@ -1,0 +1,156 @@
+//! The ranges of a file that programs have changed, and that are not stored yet.
+
+use bytes::Bytes;
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::EditedRange;
+use rangemap::RangeMap;
+use std::ops::Range;
+
+/// Where the new bytes of a range are.
+#[derive(Clone, Debug)]
+pub enum DirtyBytes {
+    /// In memory. The first one has this offset in the file.
+    Memory(u64, Bytes),
+    /// In the temporary file, at the same offset.
+    Spilled,
+    /// In the running upload, where they cannot be read.
+    Streamed,
+    Zero,
+}
+
+/// Equal neighbours become one range.
+impl PartialEq for DirtyBytes {
+    fn eq(&self, other: &DirtyBytes) -> bool {
+        match (self, other) {
+            (DirtyBytes::Memory(a, first), DirtyBytes::Memory(b, second)) => {
+                a == b && std::ptr::eq(&first[..], &second[..])
+            }
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+}
+
+impl Eq for DirtyBytes {}
+
+/// Consecutive bytes of a file, and where they are if they have changed.
+pub type FilePart = (FileSpan, Option<DirtyBytes>);
+
+/// Writes and truncations. They can be applied to any content, which is called the base.
+#[derive(Debug, Default)]
+pub struct DirtyRanges {
+    ranges: RangeMap<u64, DirtyBytes>,
+    /// The size that the last truncation has set.
+    truncated: Option<u64>,
+    /// The offset after the last written byte.
+    end: u64,
+    /// True unless the writes began at offset zero, and each continued the one before.
+    is_scattered: bool,
+}
+
+impl DirtyRanges {
+    /// Returns the number of separate ranges.
+    pub fn count(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// Returns the size of the file if its base has `base` bytes.
+    pub fn size(&self, base: u64) -> u64 {
+        self.truncated.unwrap_or(base).max(self.end)
+    }
+
+    /// Returns true if the file was written in order, from its beginning up to this offset.
+    pub fn continues_at(&self, offset: u64) -> bool {
+        !self.is_scattered && self.end == offset
+    }
+
+    /// Records a write. The range must not be empty.
+    pub fn write(&mut self, range: Range<u64>, bytes: DirtyBytes) {
+        self.is_scattered = !self.continues_at(range.start) || bytes == DirtyBytes::Zero;
+        self.end = self.end.max(range.end);
+        self.ranges.insert(range, bytes);
+    }
+
+    /// Records that an upload has taken over all written bytes, which were written in order.
+    pub fn stream(&mut self) {
+        self.ranges.insert(0..self.end, DirtyBytes::Streamed);
+    }
+
+    pub fn truncate(&mut self, size: u64) {
+        self.ranges.insert(size..u64::MAX, DirtyBytes::Zero);
+        self.truncated = Some(size);
+        self.end = self.end.min(size);
+    }
+
+    /// Splits a range of the file into changed and unchanged parts, in file order.
+    pub fn parts(&self, span: FileSpan) -> Vec<FilePart> {
+        let changed = self.ranges.overlapping(span.range());
+        let changed =
+            changed.filter_map(|(range, bytes)| Some((span.overlap(range.clone().into())?, Some(bytes.clone()))));
+        let mut parts: Vec<FilePart> =
+            changed.chain(self.ranges.gaps(&span.range()).map(|gap| (gap.into(), None))).collect();
+        parts.sort_by_key(|(span, _)| span.offset);
+        parts
+    }
+
+    /// Returns the ranges that an edit of a base with `base` bytes has to change.
+    pub fn edited(&self, base: u64) -> Vec<EditedRange> {
+        let mut edited: Vec<EditedRange> = Vec::new();
+        for (range, bytes) in self.ranges.iter() {
+            let is_hole = *bytes == DirtyBytes::Zero;
+            // Bytes beyond the base are zero anyway.
+            let end = if is_hole { range.end.min(base).min(self.size(base)) } else { range.end };
+            let span = FileSpan::from(range.start..end);
+            match edited.last_mut() {
+                Some(last) if last.is_hole == is_hole && last.span.end() == span.offset => {
+                    last.span.length += span.length
+                }
+                _ => edited.extend((span.length > 0).then_some(EditedRange { span, is_hole })),
+            }
+        }
+        edited
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn reads_and_edits_agree_with_a_plain_vector(
+            base in 0_usize..100,
+            steps in proptest::collection::vec((0..4, 0_usize..120, 1_usize..40), 0..12),
+        ) {
+            let (mut dirty, mut model) = (DirtyRanges::default(), vec![255_u8; base]);
+            for (step, (kind, offset, length)) in steps.into_iter().enumerate() {
+                if kind == 0 {
+                    dirty.truncate(offset as u64);
+                    model.resize(offset, 0);
+                    continue;
+                }
+                let bytes: Vec<u8> = (1..=length).map(|at| if kind == 1 { 0 } else { (step * 17 + at) as u8 }).collect();
+                model.resize(model.len().max(offset + length), 0);
+                model[offset..][..length].copy_from_slice(&bytes);
+                let bytes = if kind == 1 { DirtyBytes::Zero } else { DirtyBytes::Memory(offset as u64, bytes.into()) };
+                dirty.write(offset as u64..(offset + length) as u64, bytes);
+            }
+            let size = dirty.size(base as u64);
+            let mut stored = vec![255; base];
+            stored.resize(size as usize, 0);
+            let mut read = Vec::new();
+            for (span, bytes) in dirty.parts((0..size).into()) {
+                read.extend(span.range().map(|at| match &bytes {
+                    Some(DirtyBytes::Memory(first, bytes)) => bytes[(at - first) as usize],
+                    Some(_) => 0,
+                    None => stored[at as usize],
+                }));
+            }
+            prop_assert_eq!(&read, &model);
+            for EditedRange { span, is_hole } in dirty.edited(base as u64) {
+                span.range().for_each(|at| stored[at as usize] = if is_hole { 0 } else { read[at as usize] });
+            }
+            prop_assert_eq!(stored, model);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Why mounting fails, and which error numbers programs get.
+
+use dfs_client::{ClientError, FileName};
+use dfs_core::name::InvalidName;
+use dfs_core::refusal::Refusal;
+use fuser::Errno;
+use std::io;
+
+/// Why a cluster cannot be mounted or unmounted.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The prefix is not a directory of the cluster.
+    #[error("no such directory in the cluster: {0}")]
+    NoPrefix(FileName),
+    /// The mount point is not a directory that can be used.
+    #[error("cannot use the mount point: {0}")]
+    MountPoint(io::Error),
+    /// A running mount has the mount point.
+    #[error("a cluster is already mounted there")]
+    AlreadyMounted,
+    /// No file can be created in the temporary directory.
+    #[error("cannot use the temporary directory: {0}")]
+    TemporaryDirectory(io::Error),
+    /// The mount would have to write to itself.
+    #[error("the temporary directory is inside the mount point")]
+    HidesTemporaryDirectory,
+    /// The kernel or `fusermount3` has refused.
+    #[error("cannot mount: {0}")]
+    Kernel(io::Error),
+    /// Changes were lost at the end.
+    #[error("the changes of {files} open files could not be stored")]
+    NotStored {
+        /// The number of files.
+        files: usize,
+    },
+}
+
+/// Returns the error number for a program. Logs the error if the number does not explain it.
+pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
+    match error.into() {
+        ClientError::NotFound { .. } => Errno::ENOENT,
+        ClientError::NameExists { .. } => Errno::EEXIST,
+        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound) => Errno::ESTALE,
+        ClientError::Name(InvalidName::TooLong | InvalidName::ComponentTooLong)
+        | ClientError::Refused(Refusal::NameTooLong) => Errno::ENAMETOOLONG,
+        ClientError::Name(_) => Errno::EILSEQ,
+        ClientError::Refused(Refusal::NameConflict) => Errno::ENOTDIR,
+        ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::ENOTEMPTY,
+        ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::ENOSPC,
+        ClientError::Refused(Refusal::NotPermitted) => Errno::EACCES,
+        error => {
+            tracing::warn!(%error, "an operation fails with EIO");
+            Errno::EIO
+        }
+    }
+}
+
+/// Like [`errno`], for a file that was found before. If it is gone, the kernel looks up its name again.
+pub(crate) fn stale_errno(error: ClientError) -> Errno {
+    if matches!(error, ClientError::NotFound { .. }) { Errno::ESTALE } else { errno(error) }
+}

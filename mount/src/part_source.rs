@@ -1,0 +1,84 @@
+//! Delivers parts of a file in order, from wherever their bytes are.
+
+use crate::dirty::{DirtyBytes, FilePart};
+use crate::limit::REQUEST_BYTES_MAX;
+use bytes::{Bytes, BytesMut};
+use dfs_client::{FileReader, Source};
+use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::range::FileSpan;
+use dfs_transport::world::Lane;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+pub struct PartSource {
+    pub parts: VecDeque<FilePart>,
+    /// Delivers the unchanged parts. Without it, they are zero.
+    pub base: Option<FileReader>,
+    /// The temporary file, and where it is read.
+    pub spill: Option<(Arc<File>, Lane)>,
+    /// Delivers what programs write after the parts.
+    pub writes: Option<mpsc::Receiver<Bytes>>,
+}
+
+impl PartSource {
+    /// Waits for further writes. Joins small ones, because each piece of a chunk costs memory.
+    async fn receive(&mut self) -> Option<FilePart> {
+        let writes = self.writes.as_mut()?;
+        let mut bytes = writes.recv().await?;
+        if bytes.len() < BLOCK_BYTES as usize {
+            let mut joined = BytesMut::from(bytes);
+            while joined.len() < BLOCK_BYTES as usize
+                && let Some(more) = writes.recv().await
+            {
+                joined.extend_from_slice(&more);
+            }
+            bytes = joined.freeze();
+        }
+        Some(((0..bytes.len() as u64).into(), Some(DirtyBytes::Memory(0, bytes))))
+    }
+
+    /// Returns the first bytes of a part, at most `length`.
+    async fn read_part(&mut self, offset: u64, length: usize, bytes: Option<&DirtyBytes>) -> io::Result<Bytes> {
+        match (bytes, &mut self.base, self.spill.clone()) {
+            (Some(DirtyBytes::Memory(first, bytes)), ..) => {
+                Ok(bytes.slice((offset - first) as usize..).split_to(length))
+            }
+            (Some(DirtyBytes::Spilled), _, Some((file, lane))) => {
+                let mut bytes = vec![0; length];
+                lane.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
+            }
+            (Some(DirtyBytes::Zero), ..) | (None, None, _) => Ok(vec![0; length].into()),
+            (None, Some(base), _) => {
+                let bytes =
+                    base.next_up_to(length).await.map_err(io::Error::other)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                // A few bytes would keep a whole block in memory.
+                Ok(Bytes::copy_from_slice(&bytes))
+            }
+            (Some(DirtyBytes::Streamed | DirtyBytes::Spilled), ..) => {
+                Err(io::Error::other("bytes that were uploaded while they were written cannot be sent again"))
+            }
+        }
+    }
+}
+
+impl Source for PartSource {
+    fn size(&self) -> Option<u64> {
+        self.writes.is_none().then(|| self.parts.iter().map(|(span, _)| span.length).sum())
+    }
+
+    async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        let next = if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
+        let Some((span, place)) = next else { return Ok(Bytes::new()) };
+        let length = span.length.min(max.min(REQUEST_BYTES_MAX) as u64) as usize;
+        let bytes = self.read_part(span.offset, length, place.as_ref()).await?;
+        let rest = FileSpan::from(span.offset + bytes.len() as u64..span.end());
+        if rest.length > 0 {
+            self.parts.push_front((rest, place));
+        }
+        Ok(bytes)
+    }
+}

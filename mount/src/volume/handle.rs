@@ -1,0 +1,187 @@
+//! Opens, synchronises and closes files.
+
+use super::Volume;
+use super::read::ReadAhead;
+use crate::inode::Inode;
+use crate::state::{InodeState, StoredEntry, Validity};
+use dfs_core::wire::metadata::FileAttributes;
+use fuser::{Errno, FileHandle, FopenFlags};
+use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::time::Instant;
+
+/// Open files or directories, by the numbers that the kernel uses for them.
+pub struct HandleTable<T>(Mutex<BTreeMap<u64, Arc<T>>>);
+
+impl<T> HandleTable<T> {
+    pub fn new() -> HandleTable<T> {
+        HandleTable(Mutex::default())
+    }
+
+    pub fn insert(&self, open: T) -> FileHandle {
+        let mut handles = self.0.lock();
+        let number = handles.last_key_value().map_or(1, |(last, _)| last + 1);
+        handles.insert(number, Arc::new(open));
+        FileHandle(number)
+    }
+
+    pub fn get(&self, handle: FileHandle) -> Result<Arc<T>, Errno> {
+        self.0.lock().get(&handle.0).cloned().ok_or(Errno::EBADF)
+    }
+
+    pub fn remove(&self, handle: FileHandle) {
+        self.0.lock().remove(&handle.0);
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+
+    pub fn all(&self) -> Vec<Arc<T>> {
+        self.0.lock().values().cloned().collect()
+    }
+}
+
+/// One result of `open`.
+pub struct OpenFile {
+    pub inode: Arc<Inode>,
+    /// True if the handle can change the file, or has created or truncated it.
+    pub is_writer: bool,
+    /// True if writes bypass the kernel's cache. That saves a copy, and the kernel does not split an append at a page.
+    pub is_direct: bool,
+    /// True if the kernel has written pages of a mapping through this handle.
+    pub is_mapped: AtomicBool,
+    /// How often changes of the file were lost before it was opened.
+    losses: u32,
+    pub(super) read_ahead: tokio::sync::Mutex<ReadAhead>,
+}
+
+impl OpenFile {
+    /// `flags` are those of open(2).
+    fn new(inode: &Arc<Inode>, flags: i32) -> OpenFile {
+        let mut state = inode.state.lock();
+        let is_writer = flags & O_ACCMODE != O_RDONLY || flags & (O_CREAT | O_TRUNC) != 0;
+        let is_direct = flags & O_ACCMODE == O_WRONLY && (flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0);
+        state.handles += 1;
+        state.writers += u32::from(is_writer);
+        OpenFile {
+            inode: Arc::clone(inode),
+            is_writer,
+            is_direct,
+            is_mapped: false.into(),
+            losses: state.losses.0,
+            read_ahead: Default::default(),
+        }
+    }
+
+    pub fn flags(&self) -> FopenFlags {
+        let mut flags = FopenFlags::FOPEN_KEEP_CACHE;
+        flags.set(FopenFlags::FOPEN_DIRECT_IO, self.is_direct);
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !self.is_writer);
+        flags
+    }
+
+    /// Fails if changes of the file were lost since it was opened. So a repeated `fsync` never reports success for them.
+    pub fn check(&self) -> Result<(), Errno> {
+        self.inode.state.lock().check_losses(self.losses)
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        let mut state = self.inode.state.lock();
+        state.handles -= 1;
+        state.writers -= u32::from(self.is_writer);
+        if state.handles == 0 {
+            state.forget_extents();
+        }
+    }
+}
+
+impl Volume {
+    /// Creates a file. The cluster gets it with its first content.
+    pub fn create(
+        &self,
+        parent: &Arc<Inode>,
+        name: &str,
+        attributes: FileAttributes,
+        flags: i32,
+    ) -> Result<OpenFile, Errno> {
+        self.child_name(parent, name)?;
+        let mut state =
+            InodeState::new(StoredEntry::NewFile { is_exclusive: flags & O_EXCL != 0 }, attributes, Instant::now());
+        if flags & O_TRUNC != 0 {
+            state.handle_truncate(0, attributes.modified);
+        }
+        Ok(OpenFile::new(&self.add(parent, name, state), flags | O_CREAT))
+    }
+
+    /// Opens a file with everything that any client has stored in it until now.
+    pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32) -> Result<OpenFile, Errno> {
+        if !inode.state.lock().is_confirmed(Instant::now()) {
+            self.confirm(inode).await?;
+        }
+        let file = OpenFile::new(inode, flags);
+        self.drop_outdated_cache(inode).await;
+        if flags & O_TRUNC != 0 {
+            self.truncate(inode, inode.lock().await, 0).await?;
+        }
+        Ok(file)
+    }
+
+    /// Brings an inode up to date. Fails with `ESTALE` if the kernel has to look up the name again.
+    async fn confirm(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let lock = inode.lock().await;
+        let mut validity = self.refresh(inode, true).await?;
+        if validity == Validity::Undecided && !inode.state.lock().pending.replaces {
+            // Both this mount and another client have changed the file. The commit combines the changes.
+            let _lock = self.store(inode, lock).await?;
+            validity = self.refresh(inode, true).await?;
+        }
+        if validity == Validity::Superseded { Err(Errno::ESTALE) } else { Ok(()) }
+    }
+
+    /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
+    /// the caller must not hold its lock.
+    pub async fn drop_outdated_cache(&self, inode: &Inode) {
+        let (number, generation) = (inode.number, inode.state.lock().generation);
+        if let Some(notifier) =
+            self.notifier.get().filter(|_| inode.state.lock().cached_generation < generation).cloned()
+        {
+            let _ = self.world.scope.blocking(move || notifier.inval_inode(number, 0, 0)).await;
+            inode.state.lock().cached_generation = generation;
+        }
+    }
+
+    /// Like [`Volume::drop_outdated_cache`] after a change through `file`, if any handle uses the cache.
+    pub async fn update_cache(&self, file: &OpenFile) {
+        if !file.is_direct || file.inode.state.lock().handles > 1 {
+            self.drop_outdated_cache(&file.inode).await;
+        }
+    }
+
+    /// Makes all changes of a file durable and visible, for `fsync` and `close`.
+    pub async fn synchronise(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
+        let stored = self.store(&file.inode, file.inode.lock().await).await.map(drop);
+        self.update_cache(file).await;
+        stored.and(file.check())
+    }
+
+    /// Drops a handle. Stores what a mapping has written after `close`, or what an interrupted `close` has left. Only the log
+    /// gets errors.
+    pub async fn release(self: &Arc<Self>, handle: FileHandle) -> Result<(), Errno> {
+        let file = self.files.get(handle)?;
+        if file.is_writer {
+            let lock = file.inode.lock().await;
+            // The kernel sends this request late. Pending changes may be those of the next program that has opened the file.
+            if file.is_mapped.load(Ordering::Relaxed) || file.inode.state.lock().writers == 1 {
+                drop(self.store(&file.inode, lock).await);
+            }
+        }
+        self.files.remove(handle);
+        Ok(())
+    }
+}

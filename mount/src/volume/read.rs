@@ -1,0 +1,153 @@
+//! Reads files, and reads ahead for programs that read in order.
+
+use super::{OpenFile, Volume};
+use crate::dirty::DirtyBytes;
+use crate::error::{errno, stale_errno};
+use crate::inode::Inode;
+use crate::limit::{CACHE_TIME, PARALLEL, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::part_source::PartSource;
+use bytes::{Bytes, BytesMut};
+use dfs_client::{ClientError, DownloadRequest, FileReader, FileSnapshot, Source};
+use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::range::FileSpan;
+use fuser::Errno;
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+/// A handle reads ahead this many times as far as it has read in order.
+const AHEAD_FACTOR: u64 = 16;
+
+/// How a handle was read until now.
+#[derive(Default)]
+pub struct ReadAhead {
+    /// The offset after the last read.
+    position: u64,
+    /// The number of bytes before `position` that were read in order.
+    run: u64,
+    /// Continues at `position`. With its memory, and the time of its last use.
+    reader: Option<(FileReader, OwnedSemaphorePermit, Instant)>,
+}
+
+/// Where a read gets its bytes.
+enum ReadPlan {
+    Stored(Arc<FileSnapshot>, FileSpan),
+    Changed(Box<PartSource>),
+    /// The running upload has to end first.
+    Streamed,
+}
+
+impl OpenFile {
+    pub(super) fn stop_idle_reader(&self) {
+        if let Ok(mut ahead) = self.read_ahead.try_lock() {
+            ahead.reader.take_if(|(.., used)| used.elapsed() > 2 * CACHE_TIME);
+            if ahead.reader.is_none() {
+                ahead.run = ahead.run.min(REQUEST_BYTES_MAX as u64 / 4);
+            }
+        }
+    }
+}
+
+impl Volume {
+    /// Returns the bytes of a range. There are fewer only at the end of the file.
+    pub async fn read(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
+        let _memory = self
+            .memory
+            .reading
+            .acquire_many(span.length.clamp(BLOCK_BYTES.into(), REQUEST_BYTES_MAX as u64) as u32)
+            .await;
+        loop {
+            // A program must not get old bytes instead of those that it has written.
+            if file.is_writer {
+                file.check()?;
+            }
+            match self.plan_read(&file.inode, span) {
+                ReadPlan::Stored(base, span) => return self.read_stored(file, base, span).await.map_err(stale_errno),
+                ReadPlan::Changed(mut source) => {
+                    let mut bytes = BytesMut::with_capacity(span.length as usize);
+                    while !source.parts.is_empty() {
+                        bytes.extend_from_slice(
+                            &source.read(usize::MAX).await.map_err(|error| errno(ClientError::Source(error)))?,
+                        );
+                    }
+                    return Ok(bytes.freeze());
+                }
+                ReadPlan::Streamed => drop(self.store_early(&file.inode, file.inode.lock().await).await?),
+            }
+        }
+    }
+
+    fn plan_read(&self, inode: &Inode, span: FileSpan) -> ReadPlan {
+        let state = inode.state.lock();
+        let span = FileSpan::from(span.offset..span.end().min(state.size()));
+        match (&state.pending.dirty.parts(span)[..], state.base()) {
+            ([(_, None)], Some(base)) => ReadPlan::Stored(Arc::clone(base), span),
+            ([(_, Some(DirtyBytes::Streamed)), ..], _) => ReadPlan::Streamed,
+            _ => ReadPlan::Changed(Box::new(self.source(&state, &[span]))),
+        }
+    }
+
+    async fn read_stored(
+        &self,
+        file: &OpenFile,
+        base: Arc<FileSnapshot>,
+        span: FileSpan,
+    ) -> Result<Bytes, ClientError> {
+        let mut ahead = file.read_ahead.lock().await;
+        let run = if ahead.position == span.offset { ahead.run } else { 0 };
+        let fits = |reader: &FileReader| {
+            run > 0 && reader.file().revision() == base.info.revision() && reader.remaining() >= span.length
+        };
+        let running =
+            ahead.reader.take().filter(|(reader, ..)| fits(reader)).map(|(reader, memory, _)| (reader, memory));
+        (ahead.position, ahead.run) = (span.end(), run + span.length);
+        let Some((mut reader, memory)) = running.or_else(|| self.start_reading_ahead(&base, span, run)) else {
+            drop(ahead);
+            return take(&mut self.client.read_snapshot(base, vec![span], &DownloadRequest::default()), span.length)
+                .await;
+        };
+        let bytes = take(&mut reader, span.length).await?;
+        ahead.reader = (reader.remaining() > 0).then(|| (reader, memory, Instant::now()));
+        Ok(bytes)
+    }
+
+    /// Starts to read `span` and what follows it, if the `run` bytes before it were read in order and there is memory.
+    fn start_reading_ahead(
+        &self,
+        base: &Arc<FileSnapshot>,
+        span: FileSpan,
+        run: u64,
+    ) -> Option<(FileReader, OwnedSemaphorePermit)> {
+        let length = run.saturating_mul(AHEAD_FACTOR).min(base.info.size.saturating_sub(span.offset));
+        if length <= span.length {
+            return None;
+        }
+        let bytes = length.min((PARALLEL as u64 + 2) * u64::from(base.info.chunk_size.bytes()));
+        // With large chunks, the range is the only limit that is low enough.
+        let length = if bytes > READ_AHEAD_BYTES_MAX as u64 { READ_AHEAD_BYTES_MAX as u64 / 2 } else { length };
+        let memory = Arc::clone(&self.memory.read_ahead).try_acquire_many_owned(bytes.min(length) as u32).ok()?;
+        let request = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
+        Some((self.client.read_snapshot(Arc::clone(base), vec![FileSpan { length, ..span }], &request), memory))
+    }
+
+    pub async fn read_link(&self, inode: &Inode) -> Result<Bytes, Errno> {
+        let link = inode.state.lock().file().cloned().ok_or(Errno::EINVAL)?;
+        let size = Some(link.info.size).filter(|size| *size < libc::PATH_MAX as u64).ok_or(Errno::ENAMETOOLONG)?;
+        let mut reader = self.client.read_snapshot(link, vec![(0..size).into()], &DownloadRequest::default());
+        take(&mut reader, size).await.map_err(stale_errno)
+    }
+}
+
+/// Returns the next `length` bytes of a reader that has as many. They are copied only if they are in several chunks.
+async fn take(reader: &mut FileReader, length: u64) -> Result<Bytes, ClientError> {
+    let (length, mut joined) = (length as usize, BytesMut::new());
+    while joined.len() < length {
+        let piece = reader.next_up_to(length - joined.len()).await?.ok_or(ClientError::Stopped)?;
+        if piece.len() == length {
+            return Ok(piece);
+        }
+        joined.reserve(length - joined.len());
+        joined.extend_from_slice(&piece);
+    }
+    Ok(joined.freeze())
+}

@@ -1,0 +1,157 @@
+//! Promises 102 to 106: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+
+/// Ends a test, and says why, if this machine cannot mount or lacks one of these programs.
+macro_rules! needs {
+    ($($program:literal),*) => {
+        if super::is_skipped(&[$($program),*]) {
+            return;
+        }
+    };
+}
+
+mod commands;
+mod faults;
+mod model;
+mod programs;
+mod semantics;
+mod sharing;
+
+use crate::cluster::{Cluster, CommandResult, THIS_BUILD, TIMEOUT, build, finish, signal, wait_until};
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tempfile::TempDir;
+
+const MIB: usize = 1 << 20;
+
+/// Shell functions: `is TEXT COMMAND...` checks the output of a command, and `fails TEXT COMMAND...` its error.
+const CHECKS: &str = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+is() { local got; got=$("${@:2}"); [[ $got == "$1" ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
+fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
+"#;
+
+fn is_skipped(programs: &[&str]) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let helper = (!rustix::process::geteuid().is_root()).then_some(&"fusermount3");
+    let missing =
+        programs.iter().chain(helper).find(|name| !std::env::split_paths(&path).any(|it| it.join(name).exists()));
+    let reason = match (File::options().read(true).write(true).open("/dev/fuse"), missing) {
+        (Err(error), _) => format!("/dev/fuse: {error}"),
+        (_, Some(program)) => format!("{program} is not installed"),
+        _ => return false,
+    };
+    // The test harness would hide the output of `eprintln!`.
+    let _ = writeln!(std::io::stderr(), "skipped {}: {reason}", std::thread::current().name().unwrap_or_default());
+    true
+}
+
+fn is_mounted(path: &Path) -> bool {
+    fs::read_to_string("/proc/self/mounts")
+        .unwrap()
+        .contains(&format!(" {} fuse", path.canonicalize().unwrap().display()))
+}
+
+/// A running `dfs-cli mount`.
+struct Mounted {
+    process: Child,
+    root: PathBuf,
+    prefix: String,
+    /// A local directory, which scripts know as `$LOCAL`.
+    local: TempDir,
+    cluster: Arc<Cluster>,
+}
+
+impl Mounted {
+    /// Mounts a new directory of the shared cluster.
+    fn shared() -> Mounted {
+        Mounted::new(Cluster::shared(), &[])
+    }
+
+    /// Mounts a new directory of a cluster.
+    fn new(cluster: impl Into<Arc<Cluster>>, options: &[&str]) -> Mounted {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let (cluster, prefix) = (cluster.into(), format!("mount-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+        cluster.run(&["mkdir", "--name", &prefix]).succeeds();
+        Mounted::start(cluster, prefix, options)
+    }
+
+    /// Mounts the same directory as another machine would.
+    fn again(&self, options: &[&str]) -> Mounted {
+        Mounted::start(Arc::clone(&self.cluster), self.prefix.clone(), options)
+    }
+
+    fn start(cluster: Arc<Cluster>, prefix: String, options: &[&str]) -> Mounted {
+        let local = cluster.scratch();
+        let root = local.path().join("mounted");
+        fs::create_dir(&root).unwrap();
+        let mut command = cluster.command(&["mount", "--prefix", &prefix]);
+        command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
+        let mut mounted = Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
+        wait_until("the cluster is mounted", || {
+            assert_eq!(mounted.process.try_wait().unwrap(), None);
+            mounted.log().contains("mounted on")
+        });
+        mounted
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.local.path().join("log")).unwrap_or_default()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// Downloads a file without the mount.
+    fn stored(&self, name: &str) -> Vec<u8> {
+        self.cluster.get(&format!("{}/{name}", self.prefix))
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut command = build("bash");
+        command.arg("-c").arg(format!("{CHECKS}cd \"$ROOT\"\n{script}"));
+        command.env("ROOT", &self.root).env("LOCAL", self.local.path()).env("HOME", self.local.path());
+        command
+            .envs([("DFS", THIS_BUILD), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
+            .env("DFS_CLUSTER", self.cluster.path());
+        command
+    }
+
+    /// Runs a script in the mounted directory.
+    #[track_caller]
+    fn run(&self, script: &str) {
+        ended(self.shell(script).spawn().unwrap()).succeeds();
+    }
+
+    /// Starts a program that writes a file and keeps it open until it is waited for. A file of this process would be stored
+    /// whenever another test starts a program, because the child closes it.
+    fn writer(&self, name: &str, bytes: &[u8]) -> Child {
+        // `dd` closes a duplicate of the file at its start. `tee` does not.
+        let script = format!("exec tee {name} >/dev/null");
+        let mut child = self.shell(&script).stdin(Stdio::piped()).spawn().unwrap();
+        child.stdin.as_mut().unwrap().write_all(bytes).unwrap();
+        wait_until("all is written", || {
+            fs::metadata(self.path(name)).is_ok_and(|file| file.len() >= bytes.len() as u64)
+        });
+        child
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        if matches!(self.process.try_wait(), Ok(None)) {
+            signal(&self.process, Signal::TERM);
+            let _ = self.process.wait();
+        }
+        let _ = self.cluster.command(&["umount"]).arg(&self.root).output();
+        print!("{}", self.log());
+    }
+}
+
+fn ended(child: Child) -> CommandResult {
+    finish(child, 15 * TIMEOUT).into()
+}

@@ -1,0 +1,112 @@
+//! Promise 105: what programs notice of faults.
+
+use super::programs::INSERTS;
+use super::{MIB, Mounted, ended, model, programs, semantics, sharing};
+use crate::cluster::{Cluster, CommandResult, bytes, executable, signal, wait_until};
+use rustix::process::{Signal, kill_process};
+use std::fs;
+use std::io::Write;
+
+#[test]
+fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
+    needs!("sqlite3");
+    let mount = Mounted::new(Cluster::start(3, 3), &[]);
+    let (content, leader) = (bytes(9 * MIB, 1), mount.cluster.leader());
+    let mut writer = mount.writer("large", &content);
+    let kill = |node| format!(r#"echo ".system $DFS cluster kill {node} --dir $DFS_CLUSTER &""#);
+    let (first, second) = (kill("storage-2"), kill(&leader));
+    mount.run(&format!("{{ {INSERTS}; {first}; {INSERTS}; {second}; {INSERTS}; }} | sqlite3 -bail db"));
+    writer.stdin.as_mut().unwrap().write_all(&content).unwrap();
+    ended(writer).succeeds();
+    assert_ne!(mount.cluster.leader(), leader);
+    assert!(mount.stored("large") == content.repeat(2));
+    mount.again(&[]).run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
+}
+
+#[test]
+fn without_a_quorum_programs_wait_and_can_be_interrupted() {
+    needs!();
+    let patient = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
+    let hasty = patient.again(&["--timeout", "5s"]);
+    let (mut kept, lost) = (patient.writer("kept", b"content"), hasty.writer("lost", b"content"));
+    let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient.cluster.launcher(&[verb, node]));
+    control("kill");
+    drop(kept.stdin.take());
+    let waiting = patient.shell("exec cat missing").spawn().unwrap();
+    ended(lost).fails(1, "Input/output error");
+    signal(&waiting, Signal::TERM);
+    assert_eq!((CommandResult::wait(waiting).code, kept.try_wait().unwrap()), (-1, None));
+    control("restart");
+    ended(kept).succeeds();
+    assert_eq!(patient.stored("kept"), b"content");
+}
+
+#[test]
+fn a_full_cluster_is_reported() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    mount.run("echo old >f; echo old >g");
+    let fault = mount.cluster.data("storage-1").with_file_name("fault");
+    fs::write(fault, [dfs_nodes::fault::NodeFault::FullDisk as u8]).unwrap();
+    kill_process(mount.cluster.process("storage-1"), Signal::USR1).unwrap();
+    wait_until("the disk is full", || rustix::fs::statvfs(&mount.root).unwrap().f_bavail == 0);
+    mount.run(
+        "fails 'No space left' dd if=/dev/urandom of=f count=1 conv=notrunc,fsync; is old cat f
+        fails 'No space left' cp /dev/urandom large; : >g; rm f; is g ls",
+    );
+}
+
+#[test]
+fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
+    needs!();
+    let mut mount = Mounted::shared();
+    let writer = mount.writer("f", b"synced");
+    mount.run("sync f");
+    mount.process.kill().and_then(|()| mount.process.wait()).unwrap();
+    ended(writer).fails(1, "not connected");
+    let mut command = mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
+    command.arg(&mount.root);
+    CommandResult::run(command).succeeds();
+    mount.run("is synced cat f");
+}
+
+#[test]
+#[ignore = "takes MOUNT_MINUTES, ten by default, and breaks the cluster that other tests share"]
+fn everything_works_during_a_chaos_tour() {
+    needs!();
+    let (cluster, seed) = (Cluster::shared(), model::variable("MOUNT_SEED", 1));
+    let mut tour = executable();
+    tour.args([
+        "chaos",
+        "tour",
+        "--seed",
+        &seed.to_string(),
+        "--for",
+        &format!("{}m", model::variable("MOUNT_MINUTES", 10)),
+    ]);
+    let mut tour = tour.arg("--dir").arg(cluster.path()).stderr(std::io::stderr()).spawn().unwrap();
+    let tests = [
+        programs::tar_extracts_an_archive,
+        programs::git_keeps_a_repository,
+        programs::a_second_rsync_transfers_nothing,
+        programs::sqlite_keeps_a_database,
+        programs::a_program_is_edited_built_and_run,
+        semantics::names_behave_as_in_a_local_directory,
+        semantics::attributes_are_stored,
+        semantics::an_open_file_survives_the_loss_of_its_name,
+        semantics::holes_take_no_space,
+        semantics::locks_work_within_a_mount_or_are_refused,
+        semantics::what_is_not_supported_is_refused,
+        sharing::every_open_sees_what_was_closed_before,
+        sharing::others_see_the_old_or_the_new_content_whole,
+        sharing::two_mounts_that_append_lose_nothing,
+        sharing::writes_of_two_mounts_are_combined_unless_the_file_was_replaced,
+    ];
+    let mut rounds = 0;
+    while tour.try_wait().unwrap().is_none() {
+        tests.iter().for_each(|test| test());
+        model::compare(seed + rounds, 10_000);
+        rounds += 1;
+    }
+    println!("{}{rounds} rounds of all tests", ended(tour).succeeds().stdout);
+}

@@ -1,0 +1,64 @@
+//! Promise 106: real programs work. A second mount checks their results, so that no cache can hide an error.
+
+use super::Mounted;
+
+/// Makes the local directory `$LOCAL/tree`.
+const TREE: &str = r#"(mkdir -p $LOCAL/tree/{a/b,'with space',empty}; cd $LOCAL/tree
+    for n in {1..20}; do seq $((n * n * 20)) >a/b/$n; done; head -c 5M /dev/urandom >'with space/große'; : >nothing
+    ln -s a/b/1 link; ln -s ../link a/up; chmod 750 a/b/2 a; chmod 444 a/b/3; find . -exec touch -h -d 2001-02-03 {} +)"#;
+
+/// Adds rows to a database, in 20 transactions.
+pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if not exists t(a integer primary key, b);
+    create index if not exists i on t(b); insert into t(b) values (randomblob(3000)), (randomblob(50));
+    update t set b = randomblob(900) where a % 7 = $n % 7; commit;"; done"#;
+
+#[test]
+pub fn tar_extracts_an_archive() {
+    needs!("tar");
+    let mount = Mounted::shared();
+    mount.run(&format!("{TREE}; tar cf archive -C $LOCAL tree; tar xf archive"));
+    mount.again(&[]).run("tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree; rm -r tree");
+}
+
+#[test]
+pub fn git_keeps_a_repository() {
+    needs!("git");
+    let mount = Mounted::shared();
+    mount.run(&format!(
+        "{TREE}; git config --global user.name test; git config --global user.email test@example.org
+        cp -a $LOCAL/tree .; cd tree; git init -b main; git add .; git commit -m first
+        git switch -c other; git mv a moved; echo more >>nothing; git commit -am second; git switch main; git merge other; git gc"
+    ));
+    mount.again(&[]).run("cd tree; git fsck --full --strict; is '' git status --short; is 2 git rev-list --count HEAD");
+}
+
+#[test]
+pub fn a_second_rsync_transfers_nothing() {
+    needs!("rsync");
+    let mount = Mounted::shared();
+    let other = mount.again(&[]);
+    let other = other.root.display();
+    mount.run(&format!(
+        "{TREE}; rsync -a $LOCAL/tree .; is '' rsync -ai $LOCAL/tree .; is '' rsync -aic $LOCAL/tree {other}"
+    ));
+}
+
+#[test]
+pub fn sqlite_keeps_a_database() {
+    needs!("sqlite3");
+    let mount = Mounted::shared();
+    mount.run(&format!("{{ {INSERTS}; echo 'vacuum; pragma journal_mode=wal;'; {INSERTS}; }} | sqlite3 -bail db"));
+    mount.again(&[]).run("is $'ok\\n80' sqlite3 db 'pragma integrity_check; select count(*) from t'");
+}
+
+#[test]
+pub fn a_program_is_edited_built_and_run() {
+    needs!("gcc");
+    let mount = Mounted::shared();
+    // `sed -i` saves as editors do: it writes another file, and renames it.
+    mount.run(
+        r#"echo 'int puts(const char *); int main(void) { puts("old"); }' >main.c; chmod 640 main.c
+        gcc main.c -o main; is old ./main; sed -i s/old/new/ main.c; gcc -c main.c; ar rcs main.a main.o; gcc main.a -o main"#,
+    );
+    mount.again(&[]).run("is new ./main; is 640 stat -c %a main.c");
+}

@@ -1,0 +1,125 @@
+//! Promise 103: what programs do with files.
+
+use super::{MIB, Mounted};
+use crate::cluster::bytes;
+use rustix::fs::{
+    CWD, FlockOperation, RenameFlags, XattrFlags, fcntl_lock, getxattr, listxattr, removexattr, renameat_with, setxattr,
+};
+use rustix::io::Errno;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+#[test]
+pub fn names_behave_as_in_a_local_directory() {
+    needs!();
+    let mount = Mounted::shared();
+    mount.cluster.put(&format!("{}/implicit/file", mount.prefix), b"uploaded");
+    mount.run(
+        r#"is uploaded cat implicit/file; rm implicit/file
+        mkdir -p a/b empty; echo one >a/b/f; echo two >g; number=$(stat -c %i g)
+        fails 'not empty' rmdir a/b; fails 'not empty' mv -T empty a; fails exists mkdir a
+        mv g a/b/f; echo more >>a/b/f; is $number stat -c %i a/b/f
+        exec 3>a/b/open; mv -T a empty; echo moved >&3; exec 3>&-
+        ln -s empty/b/f link; is 255 stat -f -c %l .; (($(stat -f -c %a .) > 0))"#,
+    );
+    mount.again(&[]).run(
+        r#"is $'empty\nimplicit\nlink' ls; is $'two\nmore' cat link; is moved cat empty/b/open; rm -r *; is '' ls -A"#,
+    );
+}
+
+#[test]
+pub fn attributes_are_stored() {
+    needs!();
+    let mount = Mounted::shared();
+    let owner = r#"owner=$([[ $UID = 0 ]] && echo 12:34 || echo $UID:$(id -g))"#;
+    mount.run(&format!(
+        "{owner}; echo x >f; mkdir d; chown $owner f d; chmod 4750 f d; touch -d @1000.000000123 f d; cp -p f copy"
+    ));
+    for path in [mount.path("f"), mount.path("d")] {
+        let set = |name, value: &[u8], flags| setxattr(&path, name, value, flags);
+        assert_eq!([set("user.a", b"1", XattrFlags::CREATE), set("user.b", b"2", XattrFlags::empty())], [Ok(()); 2]);
+        assert_eq!(set("user.a", b"3", XattrFlags::CREATE), Err(Errno::EXIST));
+        assert_eq!(set("user.c", &[0; 5000], XattrFlags::empty()), Err(Errno::NOSPC));
+        assert_eq!([removexattr(&path, "user.b"), removexattr(&path, "user.b")], [Ok(()), Err(Errno::NODATA)]);
+    }
+    let other = mount.again(&[]);
+    other.run(&format!(r#"{owner}; for name in f d copy; do is "750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
+    for path in [other.path("f"), other.path("d")] {
+        let (mut names, mut value) = ([0_u8; 7], [0_u8; 1]);
+        assert_eq!((listxattr(&path, &mut names), getxattr(&path, "user.a", &mut value)), (Ok(7), Ok(1)));
+        assert_eq!((&names, &value), (b"user.a\0", b"1"));
+    }
+}
+
+#[test]
+pub fn an_open_file_survives_the_loss_of_its_name() {
+    needs!();
+    let mount = Mounted::shared();
+    for (length, is_synced) in [(100, false), (100, true), (7 * MIB, false)] {
+        let (mut content, path) = (bytes(length, 1), mount.path("f"));
+        let mut writer = File::create(&path).unwrap();
+        let reader = File::open(&path).unwrap();
+        writer.write_all(&content).unwrap();
+        if is_synced {
+            writer.sync_all().unwrap();
+        }
+        fs::remove_file(&path).unwrap();
+        fs::write(&path, "another").unwrap();
+        writer.write_all_at(b"changed", 5).and_then(|()| writer.sync_all()).unwrap();
+        content[5..12].copy_from_slice(b"changed");
+        drop(writer);
+        let mut read = vec![0; length];
+        reader.read_exact_at(&mut read, 0).unwrap();
+        assert!(read == content && reader.metadata().unwrap().nlink() == 0);
+        assert_eq!(mount.stored("f"), b"another");
+        fs::remove_file(&path).unwrap();
+    }
+}
+
+#[test]
+pub fn holes_take_no_space() {
+    needs!();
+    let mount = Mounted::shared();
+    mount.run("truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none");
+    mount
+        .again(&[])
+        .run("is '1099511627779 1' stat -c '%s %b' f; is end tail -c 3 f; cmp -n 1000000 f /dev/zero; rm f");
+    assert!(mount.stored("small") == [&[0; 200_000][..], b"x"].concat());
+}
+
+#[test]
+pub fn locks_work_within_a_mount_or_are_refused() {
+    needs!("flock", "sqlite3");
+    let mount = Mounted::shared();
+    mount.run(r#"fails '' flock f flock -n f true; flock -n f true
+        got=$(sqlite3 db 'begin exclusive' ".system sqlite3 db 'create table t(a)'" 2>&1 || true); [[ $got == *locked* ]]"#);
+    let refusing = mount.again(&["--refuse-locks"]);
+    refusing.run("fails 'No locks available' flock f true");
+    assert_eq!(fcntl_lock(File::open(refusing.path("f")).unwrap(), FlockOperation::LockShared), Err(Errno::NOLCK));
+}
+
+#[test]
+pub fn what_is_not_supported_is_refused() {
+    needs!();
+    let mount = Mounted::shared();
+    mount.run(
+        r#"touch f g; fails 'not permitted' ln f hard; fails 'not permitted' mknod null c 1 3; fails 'not permitted' mkfifo pipe
+        fails multibyte touch $'a\nb'; fails multibyte touch $'\xff'; fails 'too long' touch $(printf %0256d 0)
+        fails supported fallocate -z -l 100 f; fails 'too large' truncate -s 1P f; is $'f\ng' ls"#,
+    );
+    assert_eq!(renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::EXCHANGE), Err(Errno::INVAL));
+    assert_eq!(setxattr(mount.path("f"), "other.a", b"", XattrFlags::empty()), Err(Errno::NOTSUP));
+    mount.again(&["--read-only"]).run("cat f; fails Read-only touch f; fails Read-only rm f");
+}
+
+#[test]
+fn a_directory_of_several_pages_is_listed_and_removed() {
+    needs!();
+    let mount = Mounted::shared();
+    mount.run("mkdir d; cd d; seq 1200 | xargs -P 8 -n 150 touch");
+    let writer = mount.writer("d/1201", b"not stored yet");
+    mount.run("diff <(seq 1201) <(ls d | sort -n); rm -r d");
+    super::ended(writer).succeeds();
+    mount.run("is '' ls");
+}

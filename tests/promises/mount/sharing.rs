@@ -1,0 +1,159 @@
+//! Promises 102 and 104: what other clients see and when, and what that costs.
+
+use super::{MIB, Mounted, ended};
+use crate::cluster::{Cluster, bytes, wait_until};
+use crate::metrics::metrics;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+
+#[test]
+pub fn every_open_sees_what_was_closed_before() {
+    needs!();
+    let first = Mounted::shared();
+    let (second, mut expected) = (first.again(&[]), Vec::new());
+    for round in 0..60 {
+        let (writer, reader) = if round % 7 < 4 { (&first, &second) } else { (&second, &first) };
+        let (path, new) = (writer.path("f"), bytes(5000 + round, round as u64));
+        if round > 20 {
+            // The kernel caches the names and attributes of a listing.
+            fs::read_dir(&reader.root).unwrap().for_each(drop);
+        }
+        match round % 4 {
+            0 => fs::write(&path, &new).map(|()| expected = new),
+            1 => File::options().append(true).open(&path).unwrap().write_all(&new).map(|()| expected.extend(new)),
+            2 => File::options()
+                .write(true)
+                .open(&path)
+                .unwrap()
+                .write_all(&new)
+                .map(|()| expected[..new.len()].copy_from_slice(&new)),
+            _ => fs::write(writer.path("g"), &new)
+                .and_then(|()| fs::rename(writer.path("g"), &path))
+                .map(|()| expected = new),
+        }
+        .unwrap();
+        assert!(
+            fs::read(reader.path("f")).unwrap() == expected && fs::read(path).unwrap() == expected,
+            "round {round}"
+        );
+    }
+}
+
+#[test]
+pub fn others_see_the_old_or_the_new_content_whole() {
+    needs!();
+    let first = Mounted::shared();
+    let (second, old, new) = (first.again(&[]), bytes(3 * MIB, 1), bytes(9 * MIB, 2));
+    fs::write(first.path("f"), &old).unwrap();
+    let mut early = File::open(second.path("f")).unwrap();
+    first.run("printf changed | dd of=f conv=notrunc status=none");
+    let writer = first.writer("f", &new);
+    assert!(fs::read(first.path("f")).unwrap() == new, "a mount sees its own writes at once");
+    assert!(fs::read(second.path("f")).unwrap() == [b"changed", &old[7..]].concat());
+    ended(writer).succeeds();
+    assert!(fs::read(second.path("f")).unwrap() == new);
+    let mut read = Vec::new();
+    assert!(early.read_to_end(&mut read).is_ok() && read == old);
+}
+
+#[test]
+pub fn two_mounts_that_append_lose_nothing() {
+    needs!();
+    let first = Mounted::shared();
+    let second = first.again(&[]);
+    let appenders = [(&first, 0), (&second, 1), (&first, 2), (&second, 3)].map(|(mount, start)| {
+        mount.shell(&format!("for n in $(seq {start} 4 199); do printf '%0300d\\n' $n >>log; done")).spawn().unwrap()
+    });
+    appenders.into_iter().for_each(|appender| drop(ended(appender).succeeds()));
+    [first, second].iter().for_each(|mount| mount.run("cmp <(sort log) <(printf '%0300d\\n' {0..199})"));
+}
+
+#[test]
+pub fn writes_of_two_mounts_are_combined_unless_the_file_was_replaced() {
+    needs!();
+    let first = Mounted::shared();
+    let second = first.again(&[]);
+    fs::write(first.path("f"), "....").unwrap();
+    let file = File::options().write(true).open(first.path("f")).unwrap();
+    second.run("printf b | dd of=f conv=notrunc status=none; printf c >>f; mv f g");
+    file.write_all_at(b"a", 2).and_then(|()| file.sync_all()).unwrap();
+    assert_eq!(first.stored("g"), b"b.a.c");
+    second.run("printf other >h; mv h g");
+    file.write_all_at(b"a", 0).unwrap();
+    for _ in 0..2 {
+        assert_eq!(file.sync_all().unwrap_err().kind(), std::io::ErrorKind::StaleNetworkFileHandle);
+    }
+    assert_eq!(first.stored("g"), b"other");
+}
+
+#[test]
+fn the_second_read_needs_one_request() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    mount.run("head -c 3M /dev/urandom >f; cat f >/dev/null");
+    let addresses = ["metadata-1", "storage-1"].map(|node| mount.cluster.address(node));
+    let requests = || -> u64 {
+        let pages = addresses.each_ref().map(|address| metrics(address)).concat();
+        let counts = |line: &&str| {
+            line.starts_with("dfs_requests_total") && ["\"namespace", "\"chunks"].iter().any(|it| line.contains(it))
+        };
+        pages.lines().filter(counts).map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    };
+    // Once per second, the directory is checked too.
+    wait_until("a read needs one request", || {
+        let before = requests();
+        fs::read(mount.path("f")).unwrap().len() == 3 * MIB && requests() == before + 1
+    });
+}
+
+#[test]
+fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
+    needs!();
+    let mount = Mounted::new(Cluster::start(1, 1), &[]);
+    let content = bytes(50 * MIB, 1);
+    let writers: Vec<_> = (0..7).map(|number| mount.writer(&number.to_string(), &content)).collect();
+    wait_until("chunks arrive", || mount.cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64() >= Some(12));
+    writers.into_iter().for_each(|writer| drop(ended(writer).succeeds()));
+    mount.run("ls | xargs -P 7 -n 1 cmp 0");
+    assert!(mount.stored("6") == content);
+    mount.run(&format!(
+        "read -r _ peak _ < <(grep VmHWM /proc/{}/status); is 1 expr $peak '<' 262144",
+        mount.process.id()
+    ));
+}
+
+#[test]
+fn scattered_and_repeated_writes_are_merged() {
+    needs!();
+    let mount = Mounted::shared();
+    let mut content = bytes(6 * MIB, 1);
+    fs::write(mount.path("f"), &content).unwrap();
+    let file = File::options().write(true).open(mount.path("f")).unwrap();
+    let version = || mount.cluster.json(&["stat", "--name", &format!("{}/f", mount.prefix)])["id"].clone();
+    for offset in (0..5000).map(|number| number * 13) {
+        content[offset] ^= 1;
+        file.write_all_at(&content[offset..=offset], offset as u64).unwrap();
+    }
+    file.sync_all().unwrap();
+    assert!(mount.stored("f") == content);
+    let before = version();
+    (0..5).for_each(|_| file.write_all_at(&content[1..], 1).and_then(|()| file.sync_all()).unwrap());
+    assert_ne!(version(), before, "overwritten bytes are freed with their version");
+    assert!(mount.stored("f") == content);
+}
+
+#[test]
+fn two_mounts_can_create_the_same_file_unless_it_is_a_lock_file() {
+    needs!();
+    let first = Mounted::new(Cluster::shared(), &["--lock-files"]);
+    let second = first.again(&[]);
+    let create =
+        |mount: &Mounted| File::options().write(true).create(true).truncate(false).open(mount.path("f")).unwrap();
+    for (offset, file) in (0..).zip([create(&first), create(&second)]) {
+        file.write_all_at(b"x", offset).and_then(|()| file.sync_all()).unwrap();
+    }
+    assert_eq!(first.stored("f"), b"xx");
+    let _held = File::create_new(first.path("lock")).unwrap();
+    assert_eq!(File::create_new(second.path("lock")).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+}

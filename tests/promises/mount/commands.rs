@@ -40,7 +40,7 @@ fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
         fails 'unknown option fast' ./mount.dfs $DFS_CLUSTER 'a b' -o fast
         fails 'no such directory in the cluster' $DFS mount -d 'a b' --prefix missing
         fails 'cannot mount on missing' $DFS mount missing; fails 'no cluster is mounted' $DFS umount 'a b'
-        ./mount.dfs $DFS_CLUSTER 'a b' -n -o ro,_netdev,timeout=1m; trap "$DFS umount 'a b'" EXIT
+        ./mount.dfs $DFS_CLUSTER/client.toml 'a b' -n -o ro,_netdev,timeout=1m; trap "$DFS umount 'a b'" EXIT
         is content cat "a b/$PREFIX/f"; fails Read-only mkdir 'a b/d'"#,
     );
 }

@@ -31,6 +31,7 @@ use fetch::{ReadTarget, fetch_part};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use locations::Locations;
 use segment::{Segment, segments};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -43,6 +44,8 @@ use tokio::sync::{OnceCell, mpsc};
 const AHEAD: usize = 2;
 /// Maximum number of pieces that wait for the caller. The smallest piece takes one block of memory.
 const PIECES_MAX: usize = CLIENT_IN_FLIGHT_BYTES / BLOCK_BYTES as usize;
+/// Number of pages of locations that are kept, because the extents of an edited file use the same ones again and again.
+const LOCATED_MAX: usize = 32;
 /// Number of chunks whose locations the metadata leader sends in one page.
 const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 
@@ -202,6 +205,7 @@ async fn read_spans(
     let budget = MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(memory.as_ref());
     let mut known = Locations::of_only_group(info.file, known)?;
     let mut reads = FuturesOrdered::new();
+    let mut located = BTreeMap::new();
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
     for segment in segments {
         let (content, content_size, chunk_size, span) = match segment {
@@ -233,12 +237,12 @@ async fn read_spans(
             };
             let number = index.0 / CHUNKS_PER_PAGE;
             if page.number != number {
-                page = LocationPage {
-                    number,
-                    content,
-                    first: index.group(),
-                    cell: Arc::new(OnceCell::new_with(known.take())),
-                };
+                if located.len() >= LOCATED_MAX {
+                    located.clear();
+                }
+                let cell = located.entry((content, index.group(), last));
+                let cell = Arc::clone(cell.or_insert_with(|| Arc::new(OnceCell::new_with(known.take()))));
+                page = LocationPage { number, content, first: index.group(), cell };
             }
             let (page, budget) = (page.clone(), budget.clone());
             reads.push_back(async move {

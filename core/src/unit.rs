@@ -78,8 +78,26 @@ impl FromStr for Milliseconds {
 
 /// The size of each chunk of a file except the last one: a multiple of 64 KiB, from 64 KiB to 64 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "u32", into = "u32")]
+#[serde(try_from = "BlockCount", into = "BlockCount")]
 pub struct ChunkSize(u32);
+
+/// A chunk size as it is sent and stored. The usual one takes a single byte.
+#[derive(Serialize, Deserialize)]
+struct BlockCount(u32);
+
+impl From<ChunkSize> for BlockCount {
+    fn from(size: ChunkSize) -> BlockCount {
+        BlockCount(size.0 / BLOCK_BYTES)
+    }
+}
+
+impl TryFrom<BlockCount> for ChunkSize {
+    type Error = InvalidChunkSize;
+
+    fn try_from(blocks: BlockCount) -> Result<ChunkSize, InvalidChunkSize> {
+        ChunkSize::try_from(u64::from(blocks.0) * u64::from(BLOCK_BYTES))
+    }
+}
 
 /// Error: the number of bytes is not a valid chunk size. Contains the number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,9 +1,9 @@
 //! Delivers parts of a file in order, from wherever their bytes are.
 
 use crate::dirty::{DirtyBytes, FilePart};
-use crate::limit::REQUEST_BYTES_MAX;
+use crate::limit::{PARALLEL, REQUEST_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
-use dfs_client::{FileReader, Source};
+use dfs_client::{Client, DownloadRequest, FileReader, FileSnapshot, Source};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
 use dfs_transport::world::Lane;
@@ -17,11 +17,53 @@ use tokio::sync::mpsc;
 pub struct PartSource {
     pub parts: VecDeque<FilePart>,
     /// Delivers the unchanged parts. Without it, they are zero.
-    pub base: Option<FileReader>,
+    pub base: Option<BaseReader>,
     /// The temporary file, and where it is read.
     pub spill: Option<(Arc<File>, Lane)>,
     /// Delivers what programs write after the parts.
     pub writes: Option<mpsc::Receiver<Bytes>>,
+}
+
+/// Reads the unchanged parts of a file. Storage nodes send whole blocks, so parts that are close together are read as one.
+pub struct BaseReader {
+    reader: FileReader,
+    /// What the reader has not delivered yet.
+    spans: VecDeque<FileSpan>,
+}
+
+impl BaseReader {
+    /// Starts to read, unless all parts have changed.
+    pub fn start(client: &Client, base: &Arc<FileSnapshot>, parts: &[FilePart]) -> Option<BaseReader> {
+        let mut spans: Vec<FileSpan> = Vec::new();
+        for (span, _) in parts.iter().filter(|(_, bytes)| bytes.is_none()) {
+            match spans.last_mut().filter(|last| span.offset - last.end() < BLOCK_BYTES.into()) {
+                Some(last) => last.length = span.end() - last.offset,
+                None => spans.push(*span),
+            }
+        }
+        spans.first()?;
+        let request = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
+        Some(BaseReader {
+            reader: client.read_snapshot(Arc::clone(base), spans.clone(), &request),
+            spans: spans.into(),
+        })
+    }
+
+    /// Returns at most `length` bytes from `offset`, and drops those before it.
+    async fn read(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
+        while let Some(span) = self.spans.pop_front() {
+            let max = if span.offset < offset { (offset - span.offset) as usize } else { length };
+            let Some(bytes) = self.reader.next_up_to(max).await.map_err(io::Error::other)? else { break };
+            if span.length > bytes.len() as u64 {
+                self.spans.push_front((span.offset + bytes.len() as u64..span.end()).into());
+            }
+            if span.offset == offset {
+                // A few bytes would keep a whole chunk in memory.
+                return Ok(Bytes::copy_from_slice(&bytes));
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
 }
 
 impl PartSource {
@@ -52,12 +94,7 @@ impl PartSource {
                 lane.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
             }
             (Some(DirtyBytes::Zero), ..) | (None, None, _) => Ok(vec![0; length].into()),
-            (None, Some(base), _) => {
-                let bytes =
-                    base.next_up_to(length).await.map_err(io::Error::other)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-                // A few bytes would keep a whole block in memory.
-                Ok(Bytes::copy_from_slice(&bytes))
-            }
+            (None, Some(base), _) => base.read(offset, length).await,
             (Some(DirtyBytes::Streamed | DirtyBytes::Spilled), ..) => {
                 Err(io::Error::other("bytes that were uploaded while they were written cannot be sent again"))
             }

@@ -12,6 +12,7 @@ mod downloads;
 mod failures;
 mod files;
 mod health;
+mod heartbeats;
 mod limits;
 mod members;
 mod metadata;

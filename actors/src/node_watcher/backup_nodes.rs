@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Time without a heartbeat after which another storage node keeps backups.
 const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The storage nodes that have sent heartbeats lately: when the last one came, and whether the node accepts chunks.
+/// The storage nodes that have sent heartbeats: when the last one came, and whether the node accepts chunks.
 /// Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct BackupNodes(Arc<Mutex<BTreeMap<NodeId, (Instant, bool)>>>);
@@ -23,9 +23,9 @@ impl BackupNodes {
     pub fn choose(&self, node: NodeId, has_room: bool) -> bool {
         let now = Instant::now();
         let mut nodes = self.0.lock();
-        nodes.retain(|_, (last, _)| now.duration_since(*last) < SILENCE_MAX);
         nodes.insert(node, (now, has_room));
-        let preferred = |has: bool| nodes.iter().filter(move |(_, (_, room))| *room == has).map(|(node, _)| *node);
+        let recent = || nodes.iter().filter(|(_, (last, _))| now.duration_since(*last) < SILENCE_MAX);
+        let preferred = |has: bool| recent().filter(move |(_, (_, room))| *room == has).map(|(node, _)| *node);
         preferred(true).chain(preferred(false)).take(BACKUP_NODES).any(|chosen| chosen == node)
     }
 }

@@ -4,12 +4,10 @@ use super::Volume;
 use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::limit::PARALLEL;
-use crate::part_source::PartSource;
+use crate::part_source::{BaseReader, PartSource};
 use crate::state::{InodeState, StoredEntry};
 use bytes::Bytes;
-use dfs_client::{
-    ClientError, DownloadRequest, FileInfo, FileName, FileTarget, Replace, Source, StagedUpload, UploadRequest,
-};
+use dfs_client::{ClientError, FileInfo, FileName, FileTarget, Replace, Source, StagedUpload, UploadRequest};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT, PEER_BACKOFF};
 use dfs_core::merge::{plan_version, uploaded_bytes};
 use dfs_core::range::FileSpan;
@@ -194,13 +192,9 @@ impl Volume {
     /// Starts to read ranges of a file as it is now, with its pending changes.
     pub(super) fn source(&self, state: &InodeState, spans: &[FileSpan]) -> PartSource {
         let parts: Vec<_> = spans.iter().flat_map(|span| state.pending.dirty.parts(*span)).collect();
-        let unchanged: Vec<FileSpan> =
-            parts.iter().filter(|(_, bytes)| bytes.is_none()).map(|(span, _)| *span).collect();
-        let request = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
-        let base = state.base().filter(|_| !unchanged.is_empty());
         PartSource {
+            base: state.base().and_then(|base| BaseReader::start(&self.client, base, &parts)),
             parts: parts.into(),
-            base: base.map(|base| self.client.read_snapshot(Arc::clone(base), unchanged, &request)),
             spill: state.pending.spill.clone().map(|file| (file, self.spill_lane.clone())),
             writes: None,
         }

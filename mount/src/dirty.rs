@@ -41,6 +41,8 @@ pub struct DirtyRanges {
     ranges: RangeMap<u64, DirtyBytes>,
     /// The size that the last truncation has set.
     truncated: Option<u64>,
+    /// The size that `fallocate` has asked for since. Unlike a truncation, it never shortens the base.
+    size_min: u64,
     /// The offset after the last written byte.
     end: u64,
     /// True unless the writes began at offset zero, and each continued the one before.
@@ -48,14 +50,14 @@ pub struct DirtyRanges {
 }
 
 impl DirtyRanges {
-    /// Returns the number of separate ranges.
+    /// Returns the number of separate changes.
     pub fn count(&self) -> usize {
-        self.ranges.len()
+        self.ranges.len() + usize::from(self.size_min > 0)
     }
 
     /// Returns the size of the file if its base has `base` bytes.
     pub fn size(&self, base: u64) -> u64 {
-        self.truncated.unwrap_or(base).max(self.end)
+        self.truncated.unwrap_or(base).max(self.end).max(self.size_min)
     }
 
     /// Returns true if the file was written in order, from its beginning up to this offset.
@@ -75,9 +77,13 @@ impl DirtyRanges {
         self.ranges.insert(0..self.end, DirtyBytes::Streamed);
     }
 
+    pub fn extend(&mut self, size: u64) {
+        self.size_min = self.size_min.max(size);
+    }
+
     pub fn truncate(&mut self, size: u64) {
         self.ranges.insert(size..u64::MAX, DirtyBytes::Zero);
-        self.truncated = Some(size);
+        (self.truncated, self.size_min) = (Some(size), 0);
         self.end = self.end.min(size);
     }
 

@@ -347,10 +347,7 @@ impl Filesystem for KernelRequests {
             let (file, end) = (volume.files.get(handle)?, offset + length);
             match mode {
                 // This reserves no space. After a refusal, the C library would write a byte into each block.
-                0 => {
-                    let size = Some(end).filter(|end| *end > file.inode.state.lock().size());
-                    volume.set_attributes(&file.inode, AttributeChange::default(), size, Some(&file)).await
-                }
+                0 => volume.extend(&file, end).await,
                 PUNCH_HOLE => volume.punch_hole(&file, offset..end).await,
                 _ => Err(Errno::EOPNOTSUPP),
             }

@@ -38,7 +38,7 @@ pub const LISTED_ENTRIES_MAX: usize = 8 * 1024;
 pub const SPILLED_BYTES_MAX: u64 = 1024 * MIB as u64;
 /// Changes are stored after this time, also if the file stays open.
 pub const PENDING_TIME_MAX: Duration = Duration::from_secs(10 * 60);
-/// That time begins again whenever a file has grown by this many bytes. So a long copy is not published in parts.
+/// A new content that gets this many bytes in that time can wait longer. So a long copy is not published in parts.
 pub const PROGRESS_BYTES: u64 = 64 * MIB as u64;
 
 const _: () = assert!(PENDING_TIME_MAX.as_secs() * 1000 < dfs_core::limit::DELETE_GRACE_MIN_MS, "drafts do not expire");

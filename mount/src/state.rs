@@ -38,8 +38,9 @@ pub struct PendingChanges {
     pub spill: Option<Arc<File>>,
     /// The number of bytes that were written to the temporary file.
     pub spilled_bytes: u64,
-    /// Since when the changes have been waiting, and the size of the file then.
-    waiting: Option<(Instant, u64)>,
+    /// Since when the changes have been waiting, and how many bytes were written since.
+    waiting_since: Option<Instant>,
+    written_bytes: u64,
     /// True if the file was truncated to nothing, so that its stored bytes no longer matter.
     pub replaces: bool,
     /// False as long as all changes are writes with `O_APPEND`.
@@ -55,6 +56,13 @@ pub enum Validity {
     Undecided,
     /// The name needs another inode, or none. Programs that have this one open keep its content.
     Superseded,
+}
+
+/// What to do with changes that have waited for long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overdue {
+    Store,
+    RenewDraft,
 }
 
 #[derive(Debug)]
@@ -129,7 +137,11 @@ impl InodeState {
     }
 
     pub fn has_changes(&self) -> bool {
-        self.is_new() || self.pending.dirty.count() > 0 || self.pending.draft.is_some()
+        self.is_new() || self.has_new_bytes()
+    }
+
+    fn has_new_bytes(&self) -> bool {
+        self.pending.dirty.count() > 0 || self.pending.draft.is_some()
     }
 
     /// Returns the content that has the bytes outside of the dirty ranges, unless it is empty.
@@ -222,13 +234,21 @@ impl InodeState {
     /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
     /// has at their commit, so they cannot share one with changes at offsets.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let is_shared = self.file().is_some() && !self.pending.replaces && !self.is_unlinked;
-        is_shared && self.has_changes() && self.pending.has_offsets == is_append
+        let is_exclusive = matches!(self.stored, StoredEntry::NewFile { is_exclusive: true });
+        let is_shared = !is_exclusive && !self.pending.replaces && !self.is_unlinked;
+        is_shared && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
     pub fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {
+        self.pending.written_bytes += range.end - range.start;
         self.pending.dirty.write(range, bytes);
         self.pending.has_offsets |= !is_append;
+        self.pending.attributes.modified = Some(now);
+    }
+
+    pub fn handle_extend(&mut self, size: u64, now: FileTime) {
+        self.pending.dirty.extend(size);
+        self.pending.has_offsets = true;
         self.pending.attributes.modified = Some(now);
     }
 
@@ -280,16 +300,19 @@ impl InodeState {
         (self.pending, self.generation, self.known_since) = (PendingChanges::default(), generation, now);
     }
 
-    /// Returns true if the pending changes have waited so long that they should be stored. Drafts expire, and so do uploads
-    /// without progress. Must be called regularly.
-    pub fn poll_overdue(&mut self, now: Instant) -> bool {
-        let size = self.size();
-        let (since, size_then) = *self.pending.waiting.get_or_insert((now, size));
-        let is_overdue = now >= since + PENDING_TIME_MAX;
-        if is_overdue || self.pending.draft.is_none() && size >= size_then + PROGRESS_BYTES {
-            self.pending.waiting = Some((now, size));
+    /// Returns what to do with changes that have waited for long. Drafts expire, and so do uploads without progress. Must be
+    /// called regularly.
+    pub fn poll_overdue(&mut self, now: Instant) -> Option<Overdue> {
+        if now < *self.pending.waiting_since.get_or_insert(now) + PENDING_TIME_MAX {
+            return None;
         }
-        is_overdue
+        self.pending.waiting_since = Some(now);
+        let is_busy = std::mem::take(&mut self.pending.written_bytes) >= PROGRESS_BYTES;
+        if self.is_unlinked || is_busy && (self.base().is_none() || self.pending.draft.is_some()) {
+            self.pending.draft.is_some().then_some(Overdue::RenewDraft)
+        } else {
+            Some(Overdue::Store)
+        }
     }
 
     /// Frees the memory of the list of extents. The next read requests it again.

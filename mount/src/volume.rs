@@ -21,7 +21,7 @@ use crate::limit::{
     CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX,
     STREAMS_MAX,
 };
-use crate::state::{InodeState, StoredEntry};
+use crate::state::{InodeState, Overdue, StoredEntry};
 use crate::{MountSettings, MountStatus};
 use dfs_client::{Client, FileName, World};
 use dfs_core::time::FileTime;
@@ -190,9 +190,16 @@ impl Volume {
             if extents > CACHED_EXTENTS_MAX {
                 state.forget_extents();
             }
-            if state.has_changes() && state.poll_overdue(Instant::now()) {
+            if state.has_changes()
+                && let Some(overdue) = state.poll_overdue(Instant::now())
+            {
                 let (volume, inode) = (Arc::clone(self), Arc::clone(&file.inode));
-                self.world.scope.spawn(async move { drop(volume.store_overdue(&inode).await) });
+                self.world.scope.spawn(async move {
+                    match overdue {
+                        Overdue::Store => drop(volume.store(&inode, inode.lock().await).await),
+                        Overdue::RenewDraft => drop(volume.store_early(&inode, inode.lock().await).await),
+                    }
+                });
             }
         }
         self.count_dirty_ranges();

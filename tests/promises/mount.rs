@@ -148,7 +148,7 @@ impl Drop for Mounted {
             let _ = self.process.wait();
         }
         let _ = self.cluster.command(&["umount"]).arg(&self.root).output();
-        print!("{}", self.log());
+        self.log().lines().filter(|line| !line.starts_with("mounted on")).for_each(|line| println!("{line}"));
     }
 }
 

@@ -83,13 +83,31 @@ fn each_kind_of_change_has_its_commit() {
 }
 
 #[test]
-fn changes_are_overdue_unless_the_file_grows_fast() {
-    for (growth, expected) in [(1000, [false, false, true, false]), (PROGRESS_BYTES, [false; 4])] {
+fn changes_are_overdue_unless_a_new_content_is_written_fast() {
+    let cases = [
+        (1000, false, Some(Overdue::Store)),
+        (PROGRESS_BYTES, false, None),
+        (PROGRESS_BYTES, true, Some(Overdue::RenewDraft)),
+    ];
+    for (written, has_draft, expected) in cases {
         let (mut state, now) = known();
+        state.handle_truncate(0, FileTime(2));
+        state.pending.draft = state.file().filter(|_| has_draft).cloned();
         let overdue = [0, 1, 2, 3].map(|step| {
-            state.handle_write(state.size()..state.size() + growth, DirtyBytes::Streamed, false, FileTime(2));
+            state.handle_write(0..written, DirtyBytes::Spilled, false, FileTime(2));
             state.poll_overdue(now + PENDING_TIME_MAX / 2 * step)
         });
-        assert_eq!(overdue, expected);
+        assert_eq!(overdue, [None, None, expected, None]);
     }
+}
+
+#[test]
+fn extending_a_file_never_cuts_off_what_others_have_written() {
+    let (mut state, _) = known();
+    state.handle_extend(110, FileTime(2));
+    assert!(state.has_changes() && state.size() == 110);
+    let ListEntry::File(grown) = file(1, 50, 0) else { unreachable!() };
+    state.rebase(grown);
+    let edit = state.plan_edit(name(), false);
+    assert_eq!((edit.size, edit.ranges), (150, Vec::new()));
 }

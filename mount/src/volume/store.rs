@@ -46,13 +46,6 @@ impl Volume {
         self.spawn_store(inode, lock, true).await
     }
 
-    /// Stores changes that have waited for long. An unlinked file only gets a new draft.
-    pub(super) async fn store_overdue(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
-        let lock = inode.lock().await;
-        let has_draft = inode.state.lock().pending.draft.is_some();
-        if has_draft { self.spawn_store(inode, lock, false).await } else { self.store(inode, lock).await }
-    }
-
     /// Stores in a task of its own, which goes on if the caller is interrupted.
     async fn spawn_store(
         self: &Arc<Self>,
@@ -153,7 +146,11 @@ impl Volume {
         let known = inode.state.lock().file().cloned();
         let found = match known {
             Some(known) => self.find_latest(&known.info, name).await.map_err(errno)?,
-            None => Some(self.client.stat(FileTarget::Name(name)).await.map_err(stale_errno)?),
+            None => match self.client.stat(FileTarget::Name(name)).await {
+                // The name is free again.
+                Err(ClientError::NotFound { .. }) => return Ok(()),
+                other => Some(other.map_err(errno)?),
+            },
         };
         let mut state = inode.state.lock();
         match found {

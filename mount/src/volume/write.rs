@@ -126,6 +126,17 @@ impl Volume {
         Ok(lock)
     }
 
+    /// Makes a file at least `size` bytes long.
+    pub async fn extend(self: &Arc<Self>, file: &OpenFile, size: u64) -> Result<(), Errno> {
+        let lock = file.inode.lock().await;
+        file.check().and(check_size(size))?;
+        if size > file.inode.state.lock().size() {
+            let _lock = self.prepare_change(&file.inode, lock, false, true).await?;
+            file.inode.state.lock().handle_extend(size, self.now());
+        }
+        Ok(())
+    }
+
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(self: &Arc<Self>, file: &OpenFile, range: Range<u64>) -> Result<(), Errno> {
         let lock = file.inode.lock().await;

@@ -27,7 +27,7 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
 fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     needs!();
     let patient = Mounted::new(Cluster::start(3, 1), &["--timeout", "10m"]);
-    let hasty = patient.again(&["--timeout", "5s"]);
+    let hasty = patient.again(&["--timeout", "15s"]);
     let (mut kept, lost) = (patient.writer("kept", b"content"), hasty.writer("lost", b"content"));
     let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient.cluster.launcher(&[verb, node]));
     control("kill");

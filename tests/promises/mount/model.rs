@@ -51,6 +51,7 @@ fn perform(path: &Path, file: &mut File, Step { kind, offset, length }: Step) ->
         565 => file.set_len(0).and_then(|()| file.write_all_at(&new(6 * MIB), 0))?,
         // Otherwise, most reads would never reach the mount.
         566..660 => fadvise(&*file, 0, None, Advice::DontNeed)?,
+        660..670 => fallocate(&*file, FallocateFlags::empty(), offset, length)?,
         _ => file.read_exact_at(&mut read, offset)?,
     }
     Ok((file.metadata()?.len(), read))

@@ -95,15 +95,20 @@ impl ChunkStoreState {
             let peer = inbound.peer.clone();
             let is_transfer = [ReadChunk::METHOD, WriteChunk::METHOD].contains(&inbound.method);
             let _transfer = (inbound.service == Service::Chunks && is_transfer).then(|| node.clients.begin());
+            // Without the boxes, every request would copy the largest of the futures.
             match (inbound.service, inbound.method) {
-                (Service::Chunks, ReadChunk::METHOD) => read::serve(node, reads.permit(&peer), inbound).await,
-                (Service::Chunks, HeldChunks::METHOD) => held::serve(node, reads.permit(&peer), inbound).await,
-                (Service::Chunks, CheckCopies::METHOD) => check::serve(node, checks.permit(&peer), inbound).await,
+                (Service::Chunks, ReadChunk::METHOD) => Box::pin(read::serve(node, reads.permit(&peer), inbound)).await,
+                (Service::Chunks, HeldChunks::METHOD) => {
+                    Box::pin(held::serve(node, reads.permit(&peer), inbound)).await
+                }
+                (Service::Chunks, CheckCopies::METHOD) => {
+                    Box::pin(check::serve(node, checks.permit(&peer), inbound)).await
+                }
                 (Service::Chunks, WriteChunk::METHOD) => {
-                    primary_write::serve(node, primary_writes.permit(&peer), inbound).await;
+                    Box::pin(primary_write::serve(node, primary_writes.permit(&peer), inbound)).await;
                 }
                 (Service::Replicas, WriteReplica::METHOD) => {
-                    replica_write::serve(node, replica_writes.permit(&peer), inbound).await;
+                    Box::pin(replica_write::serve(node, replica_writes.permit(&peer), inbound)).await;
                 }
                 _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
             }

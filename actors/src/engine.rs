@@ -3,6 +3,7 @@
 //!
 //! Nothing here imports ractor or an actor (`tests/promises/dependencies.rs` checks it).
 
+mod batcher;
 pub mod chunk_store;
 pub mod disk;
 pub mod key_value;

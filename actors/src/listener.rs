@@ -218,7 +218,7 @@ impl Dispatch for Router {
         match self.admit(&mut inbound) {
             Ok((route, permits)) => {
                 let request = self.requests.fetch_add(1, Ordering::Relaxed) + 1;
-                let span = tracing::info_span!("serve", actor = route.actor, request, peer = %inbound.peer);
+                let span = tracing::info_span!("serve", actor = %route.actor, request, peer = %inbound.peer);
                 inbound.exchange.count_into(&self.meter.traffic(inbound.service));
                 let waiting = self.meter.queue(route.actor).enter();
                 let measurement = self.meter.begin(route.requests, inbound.method, inbound.exchange.probe());

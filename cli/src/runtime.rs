@@ -55,3 +55,10 @@ pub fn run_with_client<T>(
         outcome
     })
 }
+
+/// Stops this process from getting huge pages. The allocator asks for them because they make transfers cheaper. A process
+/// with many small objects and threads would only need more memory.
+pub fn avoid_huge_pages() {
+    // If the kernel refuses, the process just needs more memory.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}

@@ -59,6 +59,9 @@ pub struct DownloadRequest {
     pub range: Option<ByteRange>,
     /// A memory limit that this download shares with others. Chunks that wait for a slow caller keep their share.
     pub memory: Option<TransferMemory>,
+    /// If true, the first block is read alone, so that the first bytes arrive without waiting for whole chunks. This costs one more
+    /// request.
+    pub starts_early: bool,
 }
 
 impl DownloadRequest {
@@ -70,7 +73,7 @@ impl DownloadRequest {
 
 impl Default for DownloadRequest {
     fn default() -> Self {
-        DownloadRequest { parallel: PARALLEL_DEFAULT, range: None, memory: None }
+        DownloadRequest { parallel: PARALLEL_DEFAULT, range: None, memory: None, starts_early: false }
     }
 }
 
@@ -113,14 +116,13 @@ impl FileReader {
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
     ) -> FileReader {
-        let parallel = request.parallel.clamp(1, PARALLEL_MAX);
         // The channel has room for every piece that has memory. So no read waits for the caller, which would make its
         // storage node look slow.
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
-        let (scope, info, memory) = (client.world.scope.clone(), file.clone(), request.memory.clone());
+        let (scope, info, request) = (client.world.scope.clone(), file.clone(), request.clone());
         let remaining = spans.iter().map(|span| span.length).sum();
         let task = scope.spawn(async move {
-            if let Err(error) = read_spans(&client, &info, known, &spans, (parallel, memory), &sender).await {
+            if let Err(error) = read_spans(&client, &info, known, &spans, &request, &sender).await {
                 // Sending fails only if the reader was dropped.
                 let _ = sender.send(Err(error)).await;
             }
@@ -197,12 +199,14 @@ async fn read_spans(
     file: &FileSnapshot,
     known: GroupPage,
     spans: &[FileSpan],
-    (parallel, memory): (usize, Option<TransferMemory>),
+    request: &DownloadRequest,
     pieces: &mpsc::Sender<Piece>,
 ) -> Result<(), ClientError> {
+    let (parallel, mut is_early) = (request.parallel.clamp(1, PARALLEL_MAX), request.starts_early);
     let (info, extents) = (&file.info, file.extents(client).await?);
     let chunk_size = extents.iter().map(|extent| extent.chunk_size).max_by_key(|size| size.bytes());
-    let budget = MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(memory.as_ref());
+    let budget =
+        MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(request.memory.as_ref());
     let mut known = Locations::of_only_group(info.file, known)?;
     let mut reads = FuturesOrdered::new();
     let mut located = BTreeMap::new();
@@ -221,7 +225,11 @@ async fn read_spans(
         // Fails before the first read if the file has too many chunks.
         let last = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
         let mut page = LocationPage { number: u32::MAX, content, first: GroupIndex(0), cell: Arc::default() };
-        for part in span.parts(chunk_size) {
+        let block = u64::from(BLOCK_BYTES);
+        let early = if is_early { span.length.min(block - span.offset % block) } else { 0 };
+        let halves =
+            [FileSpan { length: early, ..span }, FileSpan { offset: span.offset + early, length: span.length - early }];
+        for part in halves.into_iter().filter(|half| half.length > 0).flat_map(|half| half.parts(chunk_size)) {
             let index = chunk_index(part.index)?;
             let chunk_length = chunk_size.chunk_length(content_size, part.index);
             let target = ReadTarget { file: info.file, content, index, chunk_length, part };
@@ -250,6 +258,11 @@ async fn read_spans(
                 let locations = page.cell.get_or_try_init(locate).await?;
                 Ok((fetch_part(client, target, locations, &budget).await?, memory))
             });
+            if std::mem::take(&mut is_early) {
+                hand_on(&mut reads, pieces).await?;
+                // The caller gets these bytes before the other reads begin.
+                tokio::task::yield_now().await;
+            }
         }
     }
     while !reads.is_empty() {

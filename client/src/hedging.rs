@@ -122,9 +122,8 @@ fn percentile(times: &VecDeque<Duration>, percent: usize) -> Option<Duration> {
     if times.len() < SAMPLES_MIN {
         return None;
     }
-    let mut sorted: Vec<Duration> = times.iter().copied().collect();
-    sorted.sort_unstable();
-    sorted.get((sorted.len() * percent / 100).min(sorted.len() - 1)).copied()
+    let rank = (times.len() * percent / 100).min(times.len() - 1);
+    Some(*Vec::from(times.clone()).select_nth_unstable(rank).1)
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use crate::backoff::Backoff;
 pub const CHUNKS_PER_GROUP: u32 = 16;
 /// Size in bytes of a block, the part of a chunk that has its own checksum.
 pub const BLOCK_BYTES: u32 = 64 * 1024;
+/// Size of a run: four blocks, which many CPUs hash together twice as fast as one after the other.
+pub const BLOCK_RUN_BYTES: usize = 4 * BLOCK_BYTES as usize;
 /// Minimum chunk size of a file, in bytes.
 pub const CHUNK_BYTES_MIN: u32 = 64 * 1024;
 /// Default chunk size of a file, in bytes.
@@ -239,8 +241,8 @@ pub const PRIMARY_WRITES_MAX: usize = 32;
 /// Maximum number of chunk copies that a storage node receives from other storage nodes at once. These writes have
 /// their own limit, so that two nodes that forward chunks to each other cannot deadlock.
 pub const REPLICA_WRITES_MAX: usize = 96;
-/// Number of bytes that a storage node collects in memory before it writes them to disk.
-pub const WRITE_PIECE_BYTES: usize = 512 * 1024;
+/// Maximum number of bytes of a chunk that a storage node reads from its disk, or writes to it, at once.
+pub const DISK_PIECE_BYTES: usize = 512 * 1024;
 /// Maximum number of chunk reads that a storage node serves at once.
 pub const STORE_READS_MAX: usize = 64;
 /// Maximum number of chunk reads that a storage node serves at once for one client. Other reads of this client wait.
@@ -278,6 +280,13 @@ pub const MEMBERS_KNOWN_MAX: usize = 16;
 pub const CONTROL_KEEP_ALIVE_MS: u64 = 800;
 /// Time after which a control connection, which is used for small messages, is closed if the other side sends nothing.
 pub const CONTROL_IDLE_MS: u64 = 2_000;
+/// Like [`CONTROL_KEEP_ALIVE_MS`] for the connections of storage nodes. With the default interval of heartbeats, the leader gets no
+/// keep-alives.
+pub const STORAGE_KEEP_ALIVE_MS: u64 = 3_500;
+/// Like [`CONTROL_IDLE_MS`] for the connections of storage nodes.
+pub const STORAGE_IDLE_MS: u64 = 7_500;
+/// Size of the largest UDP payload that can be allowed, in bytes. Few paths other than loopback carry it.
+pub const UDP_PAYLOAD_BYTES_MAX: u16 = 65_000;
 /// Time after which a bulk connection, which is used for chunk data, is closed if the other side sends nothing.
 pub const BULK_IDLE_MS: u64 = 10_000;
 /// Time after which a connection without requests is no longer kept alive.
@@ -300,7 +309,8 @@ const _: () = {
     assert!(RESUME_CANDIDATES_MAX <= OPEN_UPLOADS_PER_NAME_MAX);
     assert!(CLIENT_IN_FLIGHT_BYTES >= CHUNK_BYTES_MAX as usize);
     assert!(READ_STILL_MIN_MS <= READ_STILL_MAX_MS && READ_STILL_MAX_MS < 1000, "a bad node costs less than a second");
-    assert!(WRITE_PIECE_BYTES <= FORWARD_BUFFER_BYTES, "a piece fits a forward's buffer");
+    assert!(DISK_PIECE_BYTES.is_multiple_of(BLOCK_RUN_BYTES), "a piece consists of runs of blocks");
+    assert!(DISK_PIECE_BYTES <= FORWARD_BUFFER_BYTES, "a piece fits a forward's buffer");
     // The largest report is a receipt with a digest, a chunk id, an epoch, an order mark and a target node.
     assert!(REPORTS_PER_HEARTBEAT_MAX * 128 < COMMAND_BYTES_MAX, "an entry full of reports fits the log");
     assert!(2 * REPAIR_COPIES_PER_NODE_MAX <= ORDERS_PER_HEARTBEAT_MAX, "copies to send and copies to check");
@@ -312,6 +322,7 @@ const _: () = {
     assert!(METADATA_REQUESTS_PER_CLIENT_MAX < METADATA_REQUESTS_MAX, "one client leaves requests to others");
     assert!(ORDER_WITHIN_MS < ORDER_LEASE_MS, "an order is given up before it is planned again");
     assert!(CONTROL_KEEP_ALIVE_MS * 2 < CONTROL_IDLE_MS, "one lost keep-alive does not end a connection");
+    assert!(STORAGE_KEEP_ALIVE_MS * 2 < STORAGE_IDLE_MS, "one lost keep-alive does not end a connection");
     assert!(METADATA_ATTEMPT_MS < CONTROL_IDLE_MS);
     assert!(STILL_WORKING_INTERVAL_MS < METADATA_ATTEMPT_MS, "a leader that still works does not count as failed");
     // A new request is never mistaken for an old retry.

@@ -122,7 +122,7 @@ pub use resume::{OpenGroup, locate_upload, resumption_state};
 pub use small_file::{confirm as confirm_small_file, placement as small_file_placement};
 pub use storage_nodes::StorageNodes;
 pub use totals::ReservedIds;
-pub use view::{AppliedEntry, Changes, Pairs, ReadCache, StateOverlay, StateReader};
+pub use view::{AppliedEntry, Changes, Pairs, StateOverlay, StateReader};
 
 use transaction::Transaction;
 

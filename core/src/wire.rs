@@ -88,5 +88,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
 /// If postcard cannot represent `T`. It can represent every type of this crate.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("the types of the protocol have a postcard form")
+    // Most values fit, and growing a vector costs more than encoding them.
+    postcard::to_extend(value, Vec::with_capacity(256)).expect("the types of the protocol have a postcard form")
 }

@@ -150,7 +150,7 @@ impl InodeTable {
         }
     }
 
-    /// Returns the oldest names that the kernel should forget, with their directories, if the inodes use too much memory.
+    /// Returns names that the kernel should forget, with their directories, if the inodes use too much memory.
     /// Directories come last, because `getcwd` fails in one whose name is forgotten.
     pub fn surplus(&self) -> Vec<(INodeNo, String)> {
         let (mut bytes, mut names) = (self.bytes, Vec::new());

@@ -16,6 +16,7 @@ mod recovery;
 pub mod settings;
 mod tree;
 
+pub use dfs_actors::engine::disk::buffer::DiskBuffer;
 pub use dfs_actors::engine::disk::directory::DirectoryDisk;
 pub use dfs_actors::engine::disk::{Disk, DiskFile};
 pub use dfs_actors::engine::raft::{InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource};

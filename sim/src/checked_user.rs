@@ -23,7 +23,7 @@ use crate::verdict::{AnyError, Failure, Tally};
 use composed::ComposedFiles;
 use dfs_client::{ClientError, DownloadRequest, Progress, Resume, UploadRequest};
 use dfs_core::id::FileId;
-use dfs_core::limit::WRITE_PIECE_BYTES;
+use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::unit::ChunkSize;
@@ -39,7 +39,7 @@ pub const CHUNK_BYTES: u32 = 64 * 1024;
 
 /// Chunk size of some uploads. Nodes write such chunks in several pieces, so a crash can leave them half written.
 pub const LARGE_CHUNK_BYTES: u32 = 1024 * 1024;
-const _: () = assert!(LARGE_CHUNK_BYTES as usize > WRITE_PIECE_BYTES);
+const _: () = assert!(LARGE_CHUNK_BYTES as usize > DISK_PIECE_BYTES);
 
 /// Time limit of each user operation. It is longer than all timeouts of a client together.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);

@@ -236,7 +236,8 @@ fn a_benchmark_leaves_no_files() {
     let measured = cluster.json(&[&["bench", "--rounds", "2", "--duration", "200ms", "--floor"], &size[..]].concat());
     let work = measured["work"].as_array().expect("work");
     let names: Vec<&str> = work.iter().map(|line| line["work"].as_str().expect("a name")).collect();
-    let expected = ["upload", "download", "small write", "small read", "create", "stat", "list", "delete"];
+    let expected =
+        ["upload", "download", "first byte", "small write", "small read", "create", "stat", "list", "delete"];
     assert_eq!(names, expected);
     for line in work {
         assert!(line["operations"].as_u64() > Some(0), "{line}");

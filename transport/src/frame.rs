@@ -18,6 +18,8 @@ use serde::Serialize;
 pub(crate) const REQUEST_HEADER_BYTES: usize = 16;
 pub(crate) const FRAME_HEADER_BYTES: usize = 5;
 pub(crate) const HELLO_BYTES_MAX: usize = 4096;
+/// Most messages fit into this many bytes.
+const USUAL_BYTES_MAX: usize = 512;
 
 /// The first byte of every request. Another header format would use another value.
 const MAGIC: u8 = 0xD1;
@@ -121,7 +123,9 @@ fn encode<const N: usize, T: Serialize>(
     max: usize,
     header: impl FnOnce(u32) -> [u8; N],
 ) -> Result<Bytes, Refusal> {
-    let mut bytes = postcard::to_extend(message, vec![0; N]).expect("every protocol type has a postcard encoding");
+    let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
+    bytes.resize(N, 0);
+    let mut bytes = postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding");
     let length = u32::try_from(bytes.len() - N).ok().filter(|length| *length as usize <= max);
     bytes[..N].copy_from_slice(&header(length.ok_or(Refusal::TooLarge)?));
     Ok(bytes.into())

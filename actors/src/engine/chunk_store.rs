@@ -12,15 +12,15 @@
 //!
 //! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at the end of the last
 //! segment. Two *lanes*, threads that run jobs one after the other, do the disk work. The *writes* lane writes the
-//! payload of each writer into its region. Sealing writes the trailer and passes the record to the *flushes* lane,
-//! which makes all waiting records durable with one fdatasync per segment, adds them to the index, and then reports
+//! payload of each writer into its region. Sealing passes the last piece of the record to the *flushes* lane, which writes
+//! those of all waiting records, makes them durable with one fdatasync per segment, adds them to the index, and then reports
 //! success to the writers.
 //!
-//! **Failures.** A write that fails for lack of space affects only its own record. After an IO error of a write, or a
+//! **Failures.** A write that fails for lack of space affects only the records in it. After an IO error of a write, or a
 //! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must end. When
 //! the disk is full, the store refuses new chunks and loses nothing.
 //!
-//! **Bounds.** A writer buffers up to [`WRITE_PIECE_BYTES`](dfs_core::limit::WRITE_PIECE_BYTES), and at most 64 jobs
+//! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
 //! wait for the writes lane. Callers limit the number of writers and readers.
 //!
 //! **Space.** The region of a deleted record is freed at once, and a segment without records is removed. File systems that
@@ -28,7 +28,6 @@
 //!
 //! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums; callers do that.
 
-mod buffer;
 mod compaction;
 pub mod conformance;
 mod damaged;
@@ -391,6 +390,7 @@ impl ChunkStore {
         if self.shared.closed.swap(true, Ordering::AcqRel) {
             return;
         }
+        self.shared.sealed.idle().await;
         let shared = self.shared.clone();
         let _ = self.shared.writes.run(move || shared.writes_closed.store(true, Ordering::Release)).await;
         let shared = self.shared.clone();

@@ -4,6 +4,7 @@
 //! relative to the data directory, with `/` between components. Written data is durable only after
 //! [`DiskFile::sync_data`]. A new, renamed or removed name is durable only after [`Disk::sync_directory`].
 
+pub mod buffer;
 pub mod directory;
 pub mod metered;
 

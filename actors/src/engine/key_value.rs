@@ -3,6 +3,7 @@
 //! A store maps byte strings to byte strings. Users that need several tables start their keys with a prefix for each
 //! table. All methods block the thread, so call them on a worker thread, and write from one thread only.
 
+pub mod cached;
 pub mod conformance;
 pub mod fjall;
 #[cfg(test)]

@@ -17,7 +17,16 @@ use dfs_core::wire::membership::{
 use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// In a large cluster, heartbeats without reports are answered together, this often in each interval. The next ones then arrive
+/// together, and the leader wakes up once for all of them.
+const SLOTS: u64 = 30;
+/// Maximum time for which a heartbeat waits for its slot, in milliseconds.
+const SLOT_MS_MAX: u64 = 100;
+/// With up to this many storage nodes, heartbeats cost too little to wait for each other.
+const FEW_NODES_MAX: usize = 150;
 
 impl WatcherArguments {
     /// Serves one registration or heartbeat.
@@ -143,6 +152,13 @@ impl WatcherArguments {
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<HeartbeatReply, Refusal> {
         let heartbeat: Heartbeat = inbound.decode()?;
+        if heartbeat.reports.is_empty()
+            && self.raft.storage_nodes().iter().nth(FEW_NODES_MAX).is_some()
+            && let Some(settings) = self.raft.state().settings
+        {
+            let slot_ms = (settings.heartbeat_interval_ms / SLOTS).clamp(1, SLOT_MS_MAX);
+            sleep(Duration::from_millis(slot_ms - self.raft.cluster_time().0 % slot_ms)).await;
+        }
         // A leader without a majority refuses heartbeats, so that storage nodes look for the new leader.
         self.raft.check_leadership()?;
         if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX {

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
-    EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, STRAGGLER_WAIT_MS, WRITE_PIECE_BYTES,
+    DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, STRAGGLER_WAIT_MS,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;
@@ -334,10 +334,9 @@ impl<'a> Replication<'a> {
     ) -> Result<ChunkSums, TransferError> {
         let mut hasher = ChunkHasher::new();
         exchange.expect_payload(u64::from(self.request.length));
-        while let Some(payload) = exchange.receive_payload(WRITE_PIECE_BYTES).await? {
-            hasher.update(&payload);
+        while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
             self.forward(&payload).await?;
-            writer.write(payload).await.map_err(Refusal::from)?;
+            writer.write_and_inspect(&payload, |blocks| hasher.update(blocks)).await.map_err(Refusal::from)?;
         }
         let trailer: WriteTrailer = exchange.receive_message().await?;
         let sums = hasher.finish();

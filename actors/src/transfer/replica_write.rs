@@ -11,7 +11,7 @@ use crate::engine::chunk_store::{BeginWrite, RecordKey};
 use crate::storage_node::StorageNode;
 use dfs_core::checksum::{BlockCrcs, ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::NodeId;
-use dfs_core::limit::{BULK_IDLE_MS, CHUNK_BYTES_MAX, WRITE_PIECE_BYTES};
+use dfs_core::limit::{BULK_IDLE_MS, CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
@@ -90,9 +90,8 @@ async fn write(
     }
     let mut received = ReceivedSums::new(request.permit.expected());
     exchange.expect_payload(u64::from(request.length));
-    while let Some(payload) = arrives(exchange.receive_payload(WRITE_PIECE_BYTES)).await? {
-        received.update(&payload);
-        writer.write(payload).await.map_err(Refusal::from)?;
+    while let Some(payload) = arrives(exchange.receive_payload(DISK_PIECE_BYTES)).await? {
+        writer.write_and_inspect(&payload, |blocks| received.update(blocks)).await.map_err(Refusal::from)?;
     }
     let WriteTrailer { sums } = arrives(exchange.receive_message()).await?;
     sums.check_shape().map_err(|_| Refusal::Malformed)?;

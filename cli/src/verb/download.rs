@@ -179,6 +179,8 @@ impl Download<'_> {
                 false => self.save(file, out, request, progress).await,
             };
         }
+        // A program may wait for the first bytes.
+        let request = DownloadRequest { starts_early: !self.arguments.verify_only, ..request };
         let reader = self.client.download(file, &request)?;
         if let Some(out) = out {
             let failed = |cause: &io::Error| Failure::local_file("write", out, cause);

@@ -80,6 +80,7 @@ impl MountArgs {
         if self.detach && !self.detached {
             return start_in_background();
         }
+        runtime::avoid_huge_pages();
         // Each open file may need a temporary one.
         let limit = rustix::process::getrlimit(Resource::Nofile);
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

@@ -5,16 +5,18 @@ use crate::client::Inner;
 use crate::download::{DownloadRequest, FileReader, FileSnapshot};
 use crate::error::{ClientError, Subject};
 use crate::source::ReaderSource;
-use dfs_core::limit::EXTENTS_MAX;
+use dfs_core::limit::{EXTENTS_MAX, PEER_BACKOFF};
 use dfs_core::merge::plan_version;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, FileInfo, FileTarget, GroupPage, StatFile};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
+use tokio::time::{Instant, sleep};
 
 /// Makes sure that a file can get another extent.
 pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFuture<'a, Result<(), ClientError>> {
     Box::pin(async move {
+        let (mut failures, mut deadline) = (0, None);
         loop {
             let Some(file) = find(client, name).await?.filter(|file| file.extents >= EXTENTS_MAX) else {
                 return Ok(());
@@ -22,7 +24,13 @@ pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFu
             match merge(client, FileSnapshot::new(file.clone())).await {
                 // Another client has merged or replaced the file.
                 Ok(_) | Err(ClientError::Replaced { .. }) => {}
-                Err(error) if error.needs_new_upload() => {}
+                Err(error) if error.needs_new_upload() => {
+                    if *deadline.get_or_insert(Instant::now() + client.settings.operation_timeout) < Instant::now() {
+                        return Err(error);
+                    }
+                    failures += 1;
+                    sleep(PEER_BACKOFF.after(failures, client.world.entropy.number())).await;
+                }
                 // The file may have been deleted while it was read.
                 Err(error) if find(client, name).await?.is_some_and(|now| now.file == file.file) => return Err(error),
                 Err(_) => {}

@@ -117,3 +117,22 @@ async fn a_part_of_a_chunk_is_checked_as_a_whole_chunk_is() {
         assert!(bytes == content(LENGTH)[first..=last], "{fault:?}");
     }
 }
+
+#[tokio::test]
+async fn an_early_start_delivers_the_first_block_before_others_are_read() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    put(&client).await;
+    let whole = content(LENGTH);
+    for first in [0, CHUNK - 1, CHUNK + 7, LENGTH - 2] {
+        let range = Some(format!("{first}-").parse().unwrap());
+        let request = DownloadRequest { range, starts_early: true, ..DownloadRequest::default() };
+        let mut reader = client.download(&client.stat(named("file")).await.unwrap(), &request).unwrap();
+        let end = (first + 1).next_multiple_of(BLOCK).min(LENGTH);
+        assert!(reader.next().await.unwrap().unwrap() == whole[first..end], "{first}");
+        if first == 0 {
+            assert_eq!(blocks_read(&cluster), [0]);
+        }
+        assert!(reader.read_all().await.unwrap() == whole[end..], "{first}");
+    }
+}

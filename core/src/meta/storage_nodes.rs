@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 pub struct StorageNodes {
     records: BTreeMap<NodeId, NodeRecord>,
     domains: BTreeMap<NodeId, Domains>,
-    secret: Option<TokenSecret>,
+    keys: BTreeMap<NodeId, StoreKey>,
+    leader_key: Option<StoreKey>,
 }
 
 impl StorageNodes {
@@ -26,8 +27,14 @@ impl StorageNodes {
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
         let nodes = all_nodes(view)?;
         let domains = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let secret = token_secret(view)?;
+        let key = |&NodeRecord { node, store, mode, .. }| {
+            // A removed node gets a key that it does not know, so that it cannot prove copies any more.
+            Some((node, secret?.key(node, if mode == NodeMode::Removed { StoreId(!store.0) } else { store })))
+        };
+        let keys = nodes.iter().filter_map(key).collect();
         let records = nodes.into_iter().map(|record| (record.node, record)).collect();
-        Ok(StorageNodes { records, domains, secret: token_secret(view)? })
+        Ok(StorageNodes { records, domains, keys, leader_key: secret.as_ref().map(TokenSecret::leader_key) })
     }
 
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
@@ -64,14 +71,12 @@ impl StorageNodes {
     /// initialised.
     #[must_use]
     pub fn leader_key(&self) -> Option<StoreKey> {
-        Some(self.secret?.leader_key())
+        self.leader_key
     }
 
     /// Returns the key of a storage node with its current data directory, or `None` if the node has never registered.
     #[must_use]
     pub fn key(&self, node: NodeId) -> Option<StoreKey> {
-        let NodeRecord { store, mode, .. } = *self.get(node)?;
-        // A removed node gets a key that it does not know, so that it cannot prove copies any more.
-        Some(self.secret?.key(node, if mode == NodeMode::Removed { StoreId(!store.0) } else { store }))
+        self.keys.get(&node).copied()
     }
 }

@@ -5,7 +5,6 @@
 use super::Outcome;
 use super::error::StateError;
 use crate::refusal::Refusal;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -109,35 +108,6 @@ impl StateReader for StateOverlay<'_> {
         }
         found.truncate(limit);
         Ok(found)
-    }
-}
-
-/// Reads a state that does not change meanwhile, and reads each key only once. Scans are not kept.
-pub struct ReadCache<'v> {
-    base: &'v dyn StateReader,
-    values: RefCell<BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
-}
-
-impl<'v> ReadCache<'v> {
-    /// Creates an empty cache of `base`.
-    #[must_use]
-    pub fn new(base: &'v dyn StateReader) -> ReadCache<'v> {
-        ReadCache { base, values: RefCell::default() }
-    }
-}
-
-impl StateReader for ReadCache<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
-        if let Some(value) = self.values.borrow().get(key) {
-            return Ok(value.clone());
-        }
-        let value = self.base.get(key)?;
-        self.values.borrow_mut().insert(key.to_vec(), value.clone());
-        Ok(value)
-    }
-
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
-        self.base.scan(start, end, limit)
     }
 }
 

@@ -9,7 +9,8 @@ use crate::identity::Identity;
 use crate::peers::ConnectionClass;
 use crate::tls::{self, ResetKey, TlsClock};
 use crate::world::{Entropy, World};
-use dfs_core::limit::{BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS};
+use dfs_core::id::Role;
+use dfs_core::limit::{BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS, STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS};
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
@@ -86,8 +87,11 @@ impl QuicConfigs {
             config.transport_config(Arc::new(transport(settings, idle_ms, Some(keep_alive_ms), 0)));
             config
         };
+        let control = match identity.peer().role {
+            Role::Storage => client(STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS),
+            _ => client(CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS),
+        };
         // A transfer may pause while a disk flushes, so bulk connections need a longer idle timeout.
-        let control = client(CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS);
         let bulk = client(BULK_IDLE_MS, BULK_IDLE_MS / 4);
         Ok(QuicConfigs { endpoint, server, control, bulk })
     }

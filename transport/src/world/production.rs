@@ -3,7 +3,7 @@
 
 mod job_batches;
 
-use super::lane::{Job, Lane, LaneQueue};
+use super::lane::{Delivery, Job, Lane, LaneQueue};
 use super::scope::{Offload, Scope};
 use super::{Entropy, EntropySource, Network, WallClock, World};
 use dfs_core::time::{WallTime, whole_milliseconds};
@@ -82,7 +82,7 @@ impl Offload for Threads {
         let scope = scope.clone();
         std::thread::Builder::new()
             .name(name.chars().take(15).collect())
-            .spawn(move || receiver.into_iter().for_each(|job| perform(&scope, job)))
+            .spawn(move || receiver.into_iter().filter_map(|job| perform(&scope, job)).for_each(|deliver| deliver()))
             .expect("the operating system can start a thread");
         Lane::new(name, Arc::new(ThreadQueue(sender)))
     }
@@ -101,17 +101,13 @@ impl LaneQueue for ThreadQueue {
     }
 }
 
-/// Runs a job and delivers its result. If the job panics, the panic hook logs that, the job's caller gets `Killed`, and
+/// Runs a job and returns its result. If the job panics, the panic hook logs that, the job's caller gets `Killed`, and
 /// the worker continues.
-fn perform(scope: &Scope, job: Job) {
+fn perform(scope: &Scope, job: Job) -> Option<Delivery> {
     if scope.is_killed() {
-        return;
+        return None;
     }
-    if let Ok(deliver) = catch_unwind(AssertUnwindSafe(job))
-        && !scope.is_killed()
-    {
-        deliver();
-    }
+    catch_unwind(AssertUnwindSafe(job)).ok().filter(|_| !scope.is_killed())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::engine::report_outbox::ReportOutbox;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, Digest};
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, ClusterId, Epoch, FileId, GroupIndex};
-use dfs_core::limit::{BLOCK_BYTES, WRITE_PIECE_BYTES};
+use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use dfs_core::token::StoreKey;
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_transport::world::{Entropy, Scope};
@@ -41,7 +41,7 @@ pub enum Wanted {
 }
 
 /// Maximum bytes that one read returns.
-const READ_BYTES_MAX: u32 = 1024 * 1024;
+const READ_BYTES_MAX: u32 = DISK_PIECE_BYTES as u32;
 /// Maximum size of a segment in bytes. Small, so that a few chunks fill several segments.
 const SEGMENT_BYTES: u64 = 3 * 1024 * 1024;
 
@@ -58,12 +58,12 @@ const SIZES: [u32; 15] = [
     BLOCK_BYTES - 1,
     BLOCK_BYTES,
     BLOCK_BYTES + 1,
-    // The amount that a writer buffers.
-    WRITE_PIECE_BYTES as u32,
-    WRITE_PIECE_BYTES as u32 + 1,
-    // The amount that one read returns.
-    READ_BYTES_MAX - 1,
-    READ_BYTES_MAX + 1,
+    // The amount that a writer buffers, and that one read returns.
+    DISK_PIECE_BYTES as u32,
+    DISK_PIECE_BYTES as u32 + 1,
+    // Twice as much.
+    2 * READ_BYTES_MAX - 1,
+    2 * READ_BYTES_MAX + 1,
     2 * 1024 * 1024,
     // Larger than a segment.
     4 * 1024 * 1024 + 17,

@@ -3,14 +3,14 @@
 //! A block that fails its check is not returned, and its record is then known to be damaged.
 
 use super::StoreError;
-use super::buffer::BUFFER_BYTES;
 use super::index::Location;
 use super::record::{Position, RecordKey, Trailer};
 use super::segment::Segment;
 use super::shared::SharedStore;
+use crate::engine::disk::buffer::DiskBuffer;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, crc32c};
-use dfs_core::limit::BLOCK_BYTES;
+use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -65,8 +65,8 @@ impl ChunkReader {
         &self.record.sums
     }
 
-    /// Returns the chunk's bytes between the offsets `from` and `end`, but at most 1 MiB. `from` must be a multiple of
-    /// 64 KiB, and `end` is rounded up to a multiple of 64 KiB or to the end of the chunk. Returns no bytes if `from`
+    /// Returns the chunk's bytes between the offsets `from` and `end`, but at most [`DISK_PIECE_BYTES`]. `from` must be
+    /// a multiple of 64 KiB, and `end` is rounded up to a multiple of 64 KiB or to the end of the chunk. Returns no bytes if `from`
     /// is the end of the chunk.
     ///
     /// # Errors
@@ -75,7 +75,7 @@ impl ChunkReader {
     pub async fn read(&self, from: u32, end: u32) -> Result<Bytes, StoreError> {
         let length = self.record.sums.length;
         let end = end.min(length).next_multiple_of(BLOCK_BYTES).min(length);
-        let bytes = (end.saturating_sub(from) as usize).min(BUFFER_BYTES);
+        let bytes = (end.saturating_sub(from) as usize).min(DISK_PIECE_BYTES);
         if bytes == 0 {
             return Ok(Bytes::new());
         }
@@ -84,7 +84,8 @@ impl ChunkReader {
         }
         let (record, shared) = (self.record.clone(), self.shared.clone());
         let read = move || {
-            let filled = shared.buffers.filled(bytes, |buffer| record.read(&shared, from, buffer));
+            let mut buffer = DiskBuffer::new(bytes);
+            let filled = record.read(&shared, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
             filled.inspect_err(|error| shared.remember_if_damaged(*error, record.key, &record.location))
         };
         self.shared.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?

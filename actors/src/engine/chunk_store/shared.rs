@@ -4,9 +4,8 @@
 //! segments. The *flushes* lane makes the payload durable and adds it to the index. Locks are held only for memory
 //! access, except the lock of `tail`: code that holds it may wait for the disk, so only blocking code takes it.
 
-use super::buffer::Buffers;
 use super::damaged::DamagedRecords;
-use super::flush::FlushQueue;
+use super::flush::Sealed;
 use super::identity::StoreMembership;
 use super::index::{self, IndexedRecord, Location, Totals};
 use super::record::{Header, Layout, Owner, Position, RecordKey, State};
@@ -17,6 +16,7 @@ use super::tail::Tail;
 use super::write_claims::{WriteClaim, WriteClaims};
 use super::writer::ChunkWriter;
 use super::{BeginWrite, StoreError, StoreSettings};
+use crate::engine::batcher::{BatchWaits, Batcher};
 use crate::engine::disk::{Disk, DiskLock};
 use crate::engine::key_value::KeyValueError;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
@@ -54,11 +54,11 @@ pub struct SharedStore {
     pub tail: Mutex<Tail>,
     pub claims: WriteClaims,
     pub space: Space,
-    pub buffers: Buffers,
     pub writes: Lane,
     pub write_permits: Arc<Semaphore>,
     pub flushes: Lane,
-    pub flush_queue: Mutex<FlushQueue>,
+    /// Complete records that wait for the next flush.
+    pub sealed: Batcher<Sealed>,
     pub reads: AtomicU32,
     /// Number of chunks that were read completely and were intact.
     pub intact: AtomicU64,
@@ -103,11 +103,10 @@ impl SharedStore {
             tail: Mutex::new(Tail::new(next_segment)),
             claims: WriteClaims::default(),
             space,
-            buffers: Buffers::default(),
             writes: scope.lane("chunk-writes"),
             write_permits: Arc::new(Semaphore::new(WRITE_JOBS_MAX)),
             flushes: scope.lane("chunk-flushes"),
-            flush_queue: Mutex::default(),
+            sealed: Batcher::new(&scope, BatchWaits::BACK_TO_BACK),
             reads: AtomicU32::new(0),
             intact: AtomicU64::new(0),
             found_damaged: AtomicU64::new(0),

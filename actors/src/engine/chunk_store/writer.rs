@@ -1,24 +1,27 @@
 //! Writes one chunk into its own region of a segment.
 //!
-//! The writer buffers payload and passes it to the writes lane, a thread that runs write jobs in order. One job runs
-//! while more payload arrives. The last job also writes the record's trailer. A writer that is dropped before it is
-//! sealed frees the space of its region. After a crash, the region has a header without a trailer, and recovery skips it.
+//! The writer copies payload into a buffer, one piece of the record at a time. The writes lane, a thread that runs jobs in
+//! order, writes one piece while the next one arrives. The last piece has the record's trailer, and is written by the flush.
+//!
+//! A writer that is dropped before it is sealed frees the space of its region. After a crash, the region has a header without a
+//! trailer, and recovery skips it.
 
 use super::StoreError;
 use super::flush::Sealed;
 use super::index::Location;
-use super::record::{HEADER_BYTES, Header, PAGE_BYTES, Trailer, ZERO_PAGE};
+use super::record::{Header, Trailer};
 use super::segment::Segment;
 use super::shared::SharedStore;
 use super::write_claims::WriteClaim;
+use crate::engine::disk::buffer::DiskBuffer;
 use crate::engine::disk::is_unreadable;
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::limit::WRITE_PIECE_BYTES;
-use std::io::{self, IoSlice};
+use dfs_core::limit::{BLOCK_RUN_BYTES, DISK_PIECE_BYTES};
+use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons the write.
 #[must_use = "dropping a writer abandons the write"]
@@ -29,11 +32,10 @@ pub struct ChunkWriter {
     header: Header,
     /// The damaged record of the same chunk that the new record replaces, if there is one.
     replaces: Option<Location>,
-    /// Payload that waits in memory until there is enough for one write to the disk.
-    gathered: Vec<Bytes>,
-    gathered_bytes: u32,
-    /// Number of payload bytes that were passed to the worker that writes to the disk.
-    posted_bytes: u32,
+    /// The piece that is being filled.
+    piece: Option<Piece>,
+    /// Number of payload bytes so far.
+    received: u32,
     /// Receives the result of the current write job.
     posted: Option<oneshot::Receiver<Result<(), StoreError>>>,
     failure: Option<StoreError>,
@@ -54,9 +56,8 @@ impl ChunkWriter {
             claim,
             header,
             replaces,
-            gathered: Vec::new(),
-            gathered_bytes: 0,
-            posted_bytes: 0,
+            piece: None,
+            received: 0,
             posted: None,
             failure: None,
         }
@@ -67,22 +68,58 @@ impl ChunkWriter {
     /// # Errors
     /// [`StoreError::WrongLength`] if the chunk gets more bytes than were announced, or an error of the disk. The
     /// writer is unusable afterwards.
-    pub async fn write(&mut self, piece: Bytes) -> Result<(), StoreError> {
+    pub async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
+        self.write_and_inspect(&bytes, |_| {}).await
+    }
+
+    /// Like [`write`](Self::write), but also passes all payload to `inspect`, in order. It gets [`BLOCK_RUN_BYTES`] at a time until the
+    /// chunk ends, because their checksums are the fastest to compute.
+    ///
+    /// # Errors
+    /// Those of [`write`](Self::write).
+    pub async fn write_and_inspect(
+        &mut self,
+        mut bytes: &[u8],
+        mut inspect: impl FnMut(&[u8]),
+    ) -> Result<(), StoreError> {
         self.check()?;
-        let room = self.header.layout.payload_length - self.posted_bytes - self.gathered_bytes;
-        let length = u32::try_from(piece.len()).ok().filter(|length| *length <= room);
-        self.gathered_bytes += length.ok_or_else(|| self.broken(StoreError::WrongLength))?;
-        self.gathered.push(piece);
-        if (self.gathered_bytes as usize) < WRITE_PIECE_BYTES {
-            return Ok(());
+        let length = self.header.layout.payload_length;
+        if bytes.len() > (length - self.received) as usize {
+            return Err(self.broken(StoreError::WrongLength));
         }
+        while !bytes.is_empty() {
+            let piece = self.piece.get_or_insert_with(|| Piece::new(&self.header, self.received));
+            let pending = self.received as usize % BLOCK_RUN_BYTES;
+            let (part, rest) = bytes.split_at(bytes.len().min(BLOCK_RUN_BYTES - pending));
+            let start = piece.filled - pending;
+            piece.add(part);
+            self.received += part.len() as u32;
+            if piece.filled - start == BLOCK_RUN_BYTES || self.received == length {
+                inspect(&piece.buffer[start..piece.filled]);
+            }
+            if let Some(full) = self.piece.take_if(|piece| piece.filled == piece.buffer.len()) {
+                self.post(full).await?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Passes a piece to the writes lane, once the previous one is written.
+    async fn post(&mut self, piece: Piece) -> Result<(), StoreError> {
+        // If this call is cancelled, the piece is lost.
+        self.failure = Some(StoreError::Stopping);
         self.settle().await?;
-        let permit = self.permit().await?;
-        let job = self.next_job(None, permit);
+        let permit = self.shared.write_permits.clone().acquire_owned().await.map_err(|_| StoreError::Stopping)?;
+        self.failure = None;
+        let (shared, segment) = (self.shared.clone(), self.region.segment.clone());
         let (result, posted) = oneshot::channel();
         self.posted = Some(posted);
         self.shared.writes.post(
-            move || job.run(),
+            move || {
+                let _permit = permit;
+                shared.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
+            },
             move |outcome| {
                 let _ = result.send(outcome);
             },
@@ -102,9 +139,7 @@ impl ChunkWriter {
     pub async fn seal(mut self, sums: &ChunkSums) -> Result<(), StoreError> {
         self.check()?;
         let length = self.header.layout.payload_length;
-        if self.posted_bytes + self.gathered_bytes != length {
-            return Err(StoreError::WrongLength);
-        }
+        let mut last = self.piece.take().filter(|_| self.received == length).ok_or(StoreError::WrongLength)?;
         if sums.length != length || sums.check_shape().is_err() {
             return Err(StoreError::BadSums);
         }
@@ -114,21 +149,11 @@ impl ChunkWriter {
         }
         let trailer = Trailer { key: self.header.key, sequence: self.header.sequence, sums: sums.clone(), checksum };
         self.settle().await?;
-        let permit = self.permit().await?;
-        let job = self.next_job(Some(trailer), permit);
+        last.add(&trailer.encode());
+        last.pad_to(last.buffer.len());
         let ChunkWriter { shared, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
-        let sealed = Sealed { claim, segment: region.segment.clone(), header, replaces, checksum, done };
-        shared.clone().writes.post(
-            move || job.run(),
-            move |written| match written {
-                Ok(()) => {
-                    region.keep();
-                    shared.enqueue(sealed);
-                }
-                Err(error) => sealed.complete(Err(error)),
-            },
-        );
+        shared.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
         outcome.await.unwrap_or(Err(StoreError::Stopping))
     }
 
@@ -149,63 +174,49 @@ impl ChunkWriter {
         self.posted = None;
         outcome.map_err(|error| self.broken(error))
     }
-
-    async fn permit(&self) -> Result<OwnedSemaphorePermit, StoreError> {
-        self.shared.write_permits.clone().acquire_owned().await.map_err(|_| StoreError::Stopping)
-    }
-
-    /// Returns a job that writes the buffered payload, and then `trailer`. All jobs begin and end at a page: a job without
-    /// trailer leaves the rest of the payload for the next one, and the last job ends with the record's padding.
-    fn next_job(&mut self, trailer: Option<Trailer>, permit: OwnedSemaphorePermit) -> WriteJob {
-        let begins = self.posted_bytes == 0;
-        let layout = &self.header.layout;
-        let payload_at = u64::from(layout.payload_offset) + u64::from(self.posted_bytes);
-        let mut pieces = std::mem::take(&mut self.gathered);
-        self.posted_bytes += std::mem::take(&mut self.gathered_bytes);
-        let trailer = trailer.map(|trailer| trailer.encode());
-        let padding = match &trailer {
-            Some(trailer) => (layout.record_length - layout.trailer_offset()) as usize - trailer.len(),
-            None => {
-                self.gathered_bytes = self.posted_bytes % PAGE_BYTES as u32;
-                self.posted_bytes -= self.gathered_bytes;
-                self.gathered = split_end(&mut pieces, self.gathered_bytes as usize);
-                0
-            }
-        };
-        WriteJob {
-            shared: self.shared.clone(),
-            segment: self.region.segment.clone(),
-            offset: self.header.position.offset + if begins { 0 } else { payload_at },
-            header: begins.then(|| self.header.encode()),
-            gap: layout.payload_offset as usize - HEADER_BYTES,
-            pieces,
-            trailer: trailer.unwrap_or_default(),
-            padding,
-            _permit: permit,
-        }
-    }
 }
 
-/// Removes the last `length` bytes from `pieces` and returns them.
-fn split_end(pieces: &mut Vec<Bytes>, mut length: usize) -> Vec<Bytes> {
-    let mut end = Vec::new();
-    while length > 0 {
-        let Some(mut last) = pieces.pop() else { break };
-        let piece = last.split_off(last.len().saturating_sub(length));
-        length -= piece.len();
-        end.push(piece);
-        if !last.is_empty() {
-            pieces.push(last);
+/// Whole pages of a record, with up to [`DISK_PIECE_BYTES`] of payload. The first piece also has the header, the last one the
+/// trailer.
+pub struct Piece {
+    /// Offset in the segment file, in bytes.
+    pub offset: u64,
+    pub buffer: DiskBuffer,
+    filled: usize,
+}
+
+impl Piece {
+    /// Begins the piece whose payload starts at byte `from` of the chunk.
+    fn new(header: &Header, from: u32) -> Piece {
+        let layout = header.layout;
+        let payload = u64::from(layout.payload_offset + from);
+        let start = if from == 0 { 0 } else { payload };
+        let is_last = (layout.payload_length - from) as usize <= DISK_PIECE_BYTES;
+        let end = if is_last { layout.record_length } else { payload + DISK_PIECE_BYTES as u64 };
+        let buffer = DiskBuffer::new((end - start) as usize);
+        let mut piece = Piece { offset: header.position.offset + start, buffer, filled: 0 };
+        if from == 0 {
+            piece.add(&header.encode());
+            piece.pad_to(layout.payload_offset as usize);
         }
+        piece
     }
-    end.reverse();
-    end
+
+    fn add(&mut self, bytes: &[u8]) {
+        self.buffer[self.filled..][..bytes.len()].copy_from_slice(bytes);
+        self.filled += bytes.len();
+    }
+
+    fn pad_to(&mut self, end: usize) {
+        self.buffer[self.filled..end].fill(0);
+        self.filled = end;
+    }
 }
 
 /// The region of a segment that is reserved for a record. If the record is abandoned, frees the space of the region.
-struct Region {
+pub struct Region {
     shared: Arc<SharedStore>,
-    segment: Arc<Segment>,
+    pub segment: Arc<Segment>,
     /// Offset of the region in the segment file, in bytes.
     offset: u64,
     /// Length of the region in bytes.
@@ -215,7 +226,7 @@ struct Region {
 
 impl Region {
     /// Keeps the region, because it contains a complete record.
-    fn keep(mut self) {
+    pub fn keep(&mut self) {
         self.is_abandoned = false;
     }
 }
@@ -241,46 +252,18 @@ impl Drop for Region {
     }
 }
 
-/// One write to a segment file.
-struct WriteJob {
-    shared: Arc<SharedStore>,
-    segment: Arc<Segment>,
-    offset: u64,
-    /// The record's header. Only the first job of a record has one.
-    header: Option<[u8; HEADER_BYTES]>,
-    /// Number of zero bytes between the header and the payload.
-    gap: usize,
-    pieces: Vec<Bytes>,
-    /// The record's trailer. Empty except in the last job of a record.
-    trailer: Vec<u8>,
-    /// Number of zero bytes after the trailer.
-    padding: usize,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl WriteJob {
-    fn run(self) -> Result<(), StoreError> {
-        if self.shared.writes_closed.load(Ordering::Acquire) {
+impl SharedStore {
+    /// Writes pieces of records one after the other, starting at `offset`. Blocks the thread.
+    pub fn write(&self, segment: &Segment, offset: u64, pieces: &[IoSlice<'_>]) -> Result<(), StoreError> {
+        if self.writes_closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
-        self.write().map_err(|error| {
+        segment.file.write_at(offset, pieces).map_err(|error| {
             if is_unreadable(&error) {
-                return self.shared.fail(&error, "write a chunk");
+                return self.fail(&error, "write a chunk");
             }
-            tracing::warn!(%error, segment = self.segment.number, "a chunk could not be written");
+            tracing::warn!(%error, segment = segment.number, "a chunk could not be written");
             StoreError::of_write(&error)
         })
-    }
-
-    fn write(&self) -> io::Result<()> {
-        let mut slices = Vec::with_capacity(self.pieces.len() + 4);
-        if let Some(header) = &self.header {
-            slices.push(IoSlice::new(header));
-            slices.push(IoSlice::new(&ZERO_PAGE[..self.gap]));
-        }
-        slices.extend(self.pieces.iter().map(|piece| IoSlice::new(piece)));
-        slices.push(IoSlice::new(&self.trailer));
-        slices.push(IoSlice::new(&ZERO_PAGE[..self.padding]));
-        self.segment.file.write_at(self.offset, &slices)
     }
 }

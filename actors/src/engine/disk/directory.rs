@@ -3,14 +3,13 @@
 //! Only the owner of the directory can access its files. Paths that would leave the directory are refused. The lock is
 //! an advisory lock on the file `LOCK`. The kernel releases the lock whenever the process ends.
 //!
-//! Large writes of whole pages bypass the page cache (direct IO) where the file system supports it. They take much less
-//! CPU time.
+//! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page cache (direct IO) where the
+//! file system supports it. They take much less CPU time.
 
+use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, read_full};
-use memmap2::MmapMut;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 use rustix::io::Errno;
-use std::cell::RefCell;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
@@ -22,17 +21,6 @@ use std::sync::{Arc, OnceLock};
 const LOCK_PATH: &str = "LOCK";
 /// Maximum number of buffers that one write system call accepts (IOV_MAX of Linux).
 const PIECES_MAX: usize = 1024;
-/// Writes of at least this many bytes use direct IO.
-pub const DIRECT_BYTES_MIN: usize = 128 * 1024;
-/// Direct IO needs offsets, lengths and memory addresses that are multiples of this. No common disk needs more.
-const DIRECT_ALIGNMENT: usize = 4096;
-/// Size of a huge page, and maximum size of one write with direct IO.
-const DIRECT_BUFFER_BYTES: usize = 2 * 1024 * 1024;
-
-thread_local! {
-    /// The content of the current write with direct IO, if there was one.
-    static DIRECT_BUFFER: RefCell<Option<DirectBuffer>> = const { RefCell::new(None) };
-}
 
 /// A data directory in the file system of the operating system.
 #[derive(Debug)]
@@ -155,15 +143,15 @@ impl DiskFile for DirectoryFile {
     }
 
     fn write_at(&self, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
-        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
-        let is_aligned = offset.is_multiple_of(DIRECT_ALIGNMENT as u64) && length.is_multiple_of(DIRECT_ALIGNMENT);
-        if is_aligned
-            && length >= DIRECT_BYTES_MIN
+        let is_aligned = |number: u64| number.is_multiple_of(DIRECT_ALIGNMENT as u64);
+        if let [piece] = pieces
+            && piece.len() >= DIRECT_BYTES_MIN
+            && [offset, piece.len() as u64, piece.as_ptr().addr() as u64].into_iter().all(is_aligned)
             && let Some(direct) = self.direct()
         {
-            match write_directly(direct, offset, pieces) {
-                // This disk needs another alignment, or there is no memory for the buffer.
-                Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::OutOfMemory) => {}
+            match direct.write_all_at(piece, offset) {
+                // This disk needs another alignment.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
                 written => return written,
             }
         }
@@ -241,51 +229,6 @@ fn write_all_vectored_at(file: &File, mut offset: u64, pieces: &[IoSlice<'_>]) -
     Ok(offset)
 }
 
-/// A buffer for direct IO. It is one huge page if the system has any. With small pages, disks get many small requests, and
-/// some are then slower than through the page cache.
-struct DirectBuffer(MmapMut);
-
-impl DirectBuffer {
-    fn new() -> io::Result<DirectBuffer> {
-        // With twice the size, there is an aligned part.
-        let memory = MmapMut::map_anon(2 * DIRECT_BUFFER_BYTES)?;
-        // Only a hint, so errors do not matter.
-        let _ = memory.advise(memmap2::Advice::HugePage);
-        Ok(DirectBuffer(memory))
-    }
-
-    fn as_mut(&mut self) -> &mut [u8] {
-        let start = self.0.as_ptr().align_offset(DIRECT_BUFFER_BYTES);
-        &mut self.0[start..][..DIRECT_BUFFER_BYTES]
-    }
-}
-
-/// Writes all `pieces` one after the other with direct IO, starting at `offset`. Their total length must be a multiple of
-/// [`DIRECT_ALIGNMENT`].
-fn write_directly(file: &File, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
-    DIRECT_BUFFER.with_borrow_mut(|own| {
-        let own = match own {
-            Some(own) => own,
-            None => own.insert(DirectBuffer::new()?),
-        };
-        let buffer = own.as_mut();
-        let mut filled = 0;
-        for piece in pieces {
-            let mut rest: &[u8] = piece;
-            while !rest.is_empty() {
-                let count = rest.len().min(buffer.len() - filled);
-                buffer[filled..][..count].copy_from_slice(&rest[..count]);
-                (filled, rest) = (filled + count, &rest[count..]);
-                if filled == buffer.len() {
-                    file.write_all_at(buffer, offset)?;
-                    offset += std::mem::take(&mut filled) as u64;
-                }
-            }
-        }
-        file.write_all_at(&buffer[..filled], offset)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -317,7 +260,8 @@ mod tests {
         let (_directory, disk) = disk();
         let file = disk.open("file", true).unwrap();
         let page = DIRECT_ALIGNMENT;
-        let content: Vec<u8> = (0..DIRECT_BUFFER_BYTES + 5 * page).map(|i| (i / 7) as u8).collect();
+        let mut content = super::super::buffer::DiskBuffer::new(DIRECT_BYTES_MIN + 5 * page);
+        content.iter_mut().zip(0u32..).for_each(|(byte, i)| *byte = (i / 7) as u8);
         let read = |offset: usize, length: usize| {
             let mut bytes = vec![0; length];
             assert_eq!(file.read_at(offset as u64, &mut bytes).unwrap(), length);
@@ -325,8 +269,7 @@ mod tests {
         };
         // The last one is in the page cache before it is written with direct IO.
         for (offset, length) in [(0, content.len()), (page, content.len() - page), (page, DIRECT_BYTES_MIN)] {
-            let (first, second) = content[..length].split_at(1234);
-            file.write_at(offset as u64, &[IoSlice::new(first), IoSlice::new(&[]), IoSlice::new(second)]).unwrap();
+            file.write_at(offset as u64, &[IoSlice::new(&content[..length])]).unwrap();
             assert!(read(offset, length) == content[..length]);
         }
         assert!(read(page + DIRECT_BYTES_MIN, page) == content[DIRECT_BYTES_MIN..][..page]);

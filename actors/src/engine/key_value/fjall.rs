@@ -14,6 +14,7 @@
 use super::{
     Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs, is_empty_range,
 };
+use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
 use ::fjall::{Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use dfs_core::unit::ByteCount;
@@ -33,8 +34,10 @@ pub const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Size of the sorted tables, in bytes. The first level has four, and is rewritten whenever four write buffers were full.
+const TABLE_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of open files of each store.
-const OPEN_FILES_MAX: usize = 64;
+const OPEN_FILES_MAX: usize = 256;
 /// The name of the only keyspace (table) in the fjall database of each store.
 const KEYSPACE: &str = "pairs";
 /// The end of each store's directory name. For example, the store `chunks` is in the directory `chunks.kv`.
@@ -225,6 +228,7 @@ impl FjallStore {
             let divided = PartitioningPolicy::new([false, true]);
             KeyspaceCreateOptions::default()
                 .max_memtable_size(MEMTABLE_BYTES)
+                .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
                 .filter_block_partitioning_policy(divided.clone())
                 .index_block_partitioning_policy(divided)
         };

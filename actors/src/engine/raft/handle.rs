@@ -7,13 +7,14 @@ use super::clock::ClusterClock;
 use super::elections::Elections;
 use super::log_store::LogRelease;
 use super::members::{self, MemberAddresses};
-use super::pending_write::PendingWrites;
+use super::pending_write::{PendingWrites, WriteEnd, propose};
 use super::serve::IncomingSnapshots;
 use super::space::FullDisks;
 use super::state::{LogProgress, MemberProgress, RaftState, watch_raft};
 use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
 use super::{LEASE_MS, RaftFailure, StateView};
+use crate::engine::batcher::{BatchWaits, Batcher};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{Entry, Initialise, LogCommand, StorageNodes};
 use dfs_core::refusal::Refusal;
@@ -28,7 +29,7 @@ use dfs_transport::world::{OwnedTask, Scope};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
 use openraft::{Instant as _, RaftMetrics};
-use read::ReadRounds;
+use read::{Confirmations, WaitingRead};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,6 +41,8 @@ use tokio::time::timeout;
 /// Time without an acknowledgement from a quorum after which a leader refuses writes. Another leader has probably been
 /// elected, and new entries would only fill the log.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How long new entries wait to be appended together. With slow disks or long distances, several batches are under way.
+const PROPOSAL_WAITS: BatchWaits = BatchWaits { turn: Duration::from_millis(5), items: Duration::from_millis(2) };
 /// Maximum time for the first election and the first entry of a new cluster.
 const INITIALISE_WAIT: Duration = Duration::from_secs(10);
 
@@ -65,7 +68,9 @@ pub(super) struct RunningEngine {
     clock: Arc<ClusterClock>,
     pub(super) log: Arc<LogRelease>,
     writes: PendingWrites,
-    reads: ReadRounds,
+    proposals: Batcher<(Entry, WriteEnd)>,
+    reads: Batcher<WaitingRead>,
+    confirmations: Confirmations,
     states: watch::Receiver<RaftState>,
     _tasks: [OwnedTask<()>; 2],
 }
@@ -129,6 +134,8 @@ impl RunningEngine {
         let electing = elections.clone().run(raft.clone(), member, log.clone(), Duration::from_millis(LEASE_MS));
         let tasks = [scope.spawn(watching).owned(), scope.spawn(electing).owned()];
         RaftHandle(Arc::new(RunningEngine {
+            proposals: Batcher::new(&scope, PROPOSAL_WAITS),
+            reads: Batcher::new(&scope, BatchWaits::BACK_TO_BACK),
             scope,
             raft,
             machine,
@@ -145,7 +152,7 @@ impl RunningEngine {
             clock,
             log,
             writes: PendingWrites::default(),
-            reads: ReadRounds::default(),
+            confirmations: Confirmations::default(),
             states,
             _tasks: tasks,
         }))
@@ -179,7 +186,7 @@ impl RaftHandle {
         if let Some(end) = end {
             // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
             let raft = self.0.raft.clone();
-            self.0.scope.spawn(async move { end.finish(raft.client_write(entry).await) });
+            self.0.proposals.add((entry, end), |writes| propose(raft, writes));
         }
         C::outcome(self.result_of(write).await?).ok_or(Refusal::Internal)
     }

@@ -197,6 +197,12 @@ impl LogRelease {
         self.0.upgrade().map(LogStore)
     }
 
+    /// Returns the term of the latest vote, which may not be durable yet. No vote counts in an election before it shows here.
+    /// Returns `None` if the log is closed or has no vote.
+    pub(super) fn term(&self) -> Option<u64> {
+        self.0.upgrade()?.state().vote.map(|vote| vote.leader_id.term)
+    }
+
     /// Returns the number of writes that are not durable yet.
     pub(super) fn waiting(&self) -> usize {
         self.0.upgrade().map_or(0, |shared| shared.state().queue.waiting())

@@ -5,13 +5,14 @@
 
 use super::RaftHandle;
 use super::handle::refusal;
+use super::state_machine::StateMachine;
 use super::types::{Applied, TypeConfig};
 use dfs_core::checksum::Digest;
 use dfs_core::limit::METADATA_REQUESTS_MAX;
-use dfs_core::meta::Outcome;
+use dfs_core::meta::{Entry, Outcome};
 use dfs_core::refusal::Refusal;
-use openraft::errors::{ClientWriteError, RaftError};
-use openraft::raft::ClientWriteResponse;
+use futures_util::StreamExt;
+use openraft::errors::RaftError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,17 +69,17 @@ impl PendingWrites {
     }
 }
 
-impl WriteEnd {
-    /// Ends the write with the result from openraft.
-    pub(super) fn finish(
-        self,
-        written: Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
-    ) {
+/// Appends entries to the log together, and ends their writes with the results.
+pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<(Entry, WriteEnd)>) {
+    let (entries, ends): (Vec<Entry>, Vec<WriteEnd>) = writes.into_iter().unzip();
+    let Ok(mut results) = raft.client_write_many(entries).await else { return };
+    for end in ends {
+        let Some(Ok(written)) = results.next().await else { return };
         if written.is_ok() {
-            self.writes.0.lock().committed_at = Some(Instant::now());
+            end.writes.0.lock().committed_at = Some(Instant::now());
         }
-        let result = written.map_or_else(|error| Err(refusal(&error)), |written| written.data);
-        self.result.send_replace(Some(result));
+        let result = written.map_or_else(|error| Err(refusal(&RaftError::APIError(error))), |written| written.response);
+        end.result.send_replace(Some(result));
     }
 }
 

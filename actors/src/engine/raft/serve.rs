@@ -11,7 +11,7 @@ use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
 use super::wire::{
-    Append, AppendAnswer, AskPreVote, AskVote, InstallSnapshot, Introduce, SnapshotAnswer, StreamAppends,
+    Append, AppendAnswer, AskPreVote, AskVote, InstallSnapshot, Introduce, ShowTerm, SnapshotAnswer, StreamAppends,
     TransferLeadership, VoteAnswer,
 };
 use dfs_core::id::{NodeId, Role};
@@ -63,15 +63,22 @@ impl RaftHandle {
                 )
                 .await;
             }
+            ShowTerm::METHOD => match (inbound.decode(), self.engine().log.term()) {
+                (Ok(ShowTerm { to }), Some(term)) if to == self.member() => reply(inbound.exchange, &term).await,
+                (Ok(_), _) => refuse(inbound.exchange, Refusal::NotPermitted).await,
+                (Err(refusal), _) => refuse(inbound.exchange, refusal).await,
+            },
             StreamAppends::METHOD => match inbound.decode::<StreamAppends>() {
-                Ok(StreamAppends { to }) if to == self.member() => self.append_all(inbound.into_exchange(), peer).await,
+                Ok(StreamAppends { to }) if to == self.member() => {
+                    Box::pin(self.append_all(inbound.into_exchange(), peer)).await
+                }
                 Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
                 Err(refusal) => refuse(inbound.exchange, refusal).await,
             },
             InstallSnapshot::METHOD => match inbound.decode::<InstallSnapshot>() {
                 Ok(announced) if (announced.vote.node.node, announced.to) == (peer, self.member()) => {
                     let mut exchange = inbound.into_exchange();
-                    match self.receive_snapshot(announced, &mut exchange).await {
+                    match Box::pin(self.receive_snapshot(announced, &mut exchange)).await {
                         Ok(answer) => reply(exchange, &answer).await,
                         Err(refusal) => refuse(exchange, refusal).await,
                     }
@@ -102,7 +109,7 @@ impl RaftHandle {
     ) {
         let answer = match inbound.decode::<R>() {
             Ok(request) => match parties(&request) {
-                (vote, to) if vote.node.node == peer && to == self.member() => act(self, request).await,
+                (vote, to) if vote.node.node == peer && to == self.member() => Box::pin(act(self, request)).await,
                 _ => Err(Refusal::NotPermitted),
             },
             Err(refusal) => Err(refusal),

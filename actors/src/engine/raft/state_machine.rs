@@ -33,7 +33,7 @@ use super::view::{StateView, StoreView};
 use crate::engine::disk::Disk;
 use crate::engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
 use dfs_core::id::ClusterIdentity;
-use dfs_core::meta::{self, Outcome, ReadCache, SECRET_KEY, StateError, StateOverlay, StorageNodes};
+use dfs_core::meta::{self, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::world::{Lane, Scope};
@@ -255,8 +255,6 @@ fn apply(
     checkpoints: &mut Checkpoints,
 ) -> Result<(Vec<Applied>, StateSummary), ApplyError> {
     let view = StoreView(store);
-    // The store changes only at the end of the batch.
-    let view = ReadCache::new(&view);
     let mut overlay = StateOverlay::new(&view);
     let mut answers = Vec::with_capacity(entries.len());
     let mut own = Batch::new();

@@ -1,6 +1,7 @@
 mod agreement;
 mod derived_state;
 mod members;
+mod reads;
 mod recovery;
 
 use super::wire::AskVote;

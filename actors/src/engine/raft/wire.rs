@@ -87,6 +87,12 @@ pub(super) struct TransferLeadership {
     last: Option<LogIdForm>,
 }
 
+/// Asks for the term of the receiver's latest vote.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ShowTerm {
+    pub to: MemberId,
+}
+
 /// Tells a metadata node who the sender is, and asks the same.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Introduce(pub Introduction);
@@ -131,6 +137,7 @@ dfs_core::requests! {
         5  install_snapshot     InstallSnapshot     => SnapshotAnswer  [Metadata];
         6  transfer_leadership  TransferLeadership  => ()              [Metadata];
         7  introduce            Introduce           => Introduction    [Metadata];
+        8  show_term            ShowTerm            => u64             [Metadata];
     }
 }
 

@@ -11,11 +11,12 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::table::Table;
 use bytes::Bytes;
-use dfs_core::checksum::crc32c;
+use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::id::{NodeId, Role};
+use dfs_core::limit::{DISK_PIECE_BYTES, UDP_PAYLOAD_BYTES_MAX};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::{Request, Service};
-use dfs_nodes::{DirectoryDisk, Disk, DiskFile};
+use dfs_nodes::{DirectoryDisk, Disk, DiskBuffer, DiskFile};
 use dfs_transport::authority::Authority;
 use dfs_transport::endpoint::{Dispatch, Endpoint, EndpointSettings, InboundRequest};
 use dfs_transport::identity::Identity;
@@ -24,7 +25,6 @@ use dfs_transport::world::{Scope, World};
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::net::Ipv4Addr;
@@ -49,7 +49,7 @@ const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// A part of an operation that is measured alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// Send data to another endpoint over QUIC, with the settings of all nodes. Both endpoints are in this process.
+    /// Send data to another endpoint over QUIC, with the settings of a local cluster. Both endpoints are in this process.
     Hop,
     Sha256,
     /// Encrypt data, as a part of `Hop`.
@@ -117,7 +117,7 @@ impl Parts {
             Task::Upload => &[(Part::Hop, copies), (Part::Sha256, 2.0), (Part::Crc32c, copies), (Part::Write, copies)],
             Task::Download => &[(Part::Hop, 1.0), (Part::Sha256, 1.0), (Part::Crc32c, 1.0)],
             Task::SmallWrite => &[(Part::Call, copies + 1.0)],
-            Task::SmallRead => &[(Part::Call, 2.0)],
+            Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
             Task::Create | Task::Stat | Task::List | Task::Delete => &[(Part::Call, 1.0)],
         };
         needed.iter().map(|(part, times)| self.cost(*part).1 * times).sum()
@@ -205,7 +205,8 @@ impl PartsBench {
             let issued = authority.issue(role, name, VALIDITY, world.wall_clock.now()).map_err(failed)?;
             let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
                 .map_err(failed)?;
-            let settings = EndpointSettings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..EndpointSettings::default() };
+            let (listen, max_udp_payload) = ((Ipv4Addr::LOCALHOST, 0).into(), UDP_PAYLOAD_BYTES_MAX);
+            let settings = EndpointSettings { listen, max_udp_payload, ..EndpointSettings::default() };
             Endpoint::bind(world, identity, settings).map_err(failed)
         };
         let (client, server) = (endpoint(Role::Client, "bench")?, endpoint(Role::Storage, "1")?);
@@ -227,12 +228,13 @@ impl PartsBench {
 
     /// Measures all parts once and adds the results to `parts`.
     pub async fn measure(&self, parts: &mut Parts) -> Result<(), Failure> {
+        let sums = ChunkSums::of(&self.content);
         for part in Part::ALL {
             let before = cpu_seconds();
             let took = match part {
                 Part::Hop => repeat(2, u64::MAX, self.duration, async |_| self.push(self.content.clone()).await).await,
                 Part::Call => repeat(CALLS, u64::MAX, self.duration, async |_| self.push(Bytes::new()).await).await,
-                Part::Sha256 => self.compute(|bytes| Sha256::digest(bytes)).await,
+                Part::Sha256 => self.compute(|bytes| sums.are_blocks_at(0, bytes)).await,
                 Part::Crc32c => self.compute(crc32c).await,
                 Part::AesGcm => self.encrypt().await,
                 Part::Write => {
@@ -291,7 +293,12 @@ impl PartsBench {
     async fn write(&self, number: u64, length: usize) -> Result<u64, Failure> {
         let (file, content) = (self.file.clone(), self.content.slice(..length));
         let write = move || {
-            file.write_at(number % FILE_PIECES * length as u64, &[IoSlice::new(&content)])?;
+            let offsets = (number % FILE_PIECES * length as u64..).step_by(DISK_PIECE_BYTES);
+            for (offset, piece) in offsets.zip(content.chunks(DISK_PIECE_BYTES)) {
+                let mut buffer = DiskBuffer::new(piece.len());
+                buffer.copy_from_slice(piece);
+                file.write_at(offset, &[IoSlice::new(&buffer)])?;
+            }
             file.sync_data()
         };
         self.scope.blocking(write).await.map_err(failed)?.map_err(failed)?;

@@ -93,7 +93,7 @@ impl TaskResult {
 
     fn json(&self) -> Value {
         let per_operation = |cost: u64| cost as f64 / self.operations.max(1) as f64;
-        let Costs { cpu_ms, sent_bytes, syncs, log_entries } = self.costs;
+        let Costs { cpu_ms, sent_bytes, syncs, log_entries, context_switches } = self.costs;
         let gib = self.bytes as f64 / GIB;
         let per_gib = (self.bytes >= SIGNIFICANT_BYTES).then(|| cpu_ms.map(|cpu_ms| cpu_ms as f64 / 1000.0 / gib));
         json!({
@@ -116,6 +116,7 @@ impl TaskResult {
             "sent_bytes_per_operation": sent_bytes.map(per_operation),
             "fsyncs_per_operation": syncs.map(per_operation),
             "log_entries_per_operation": log_entries.map(per_operation),
+            "context_switches_per_operation": context_switches.map(per_operation),
         })
     }
 }
@@ -132,6 +133,7 @@ impl Report {
             ">SENT",
             ">FSYNCS",
             ">LOG ENTRIES",
+            ">SWITCHES",
         ]);
         let or_unknown = |cost: Option<String>| cost.unwrap_or_else(|| "?".to_owned());
         for result in &self.results {
@@ -165,6 +167,7 @@ impl Report {
                 ),
                 &or_unknown(result.costs.syncs.total().map(number)),
                 &or_unknown(result.costs.log_entries.map(number)),
+                &or_unknown(result.costs.context_switches.map(number)),
             ]);
         }
         let ByRole { client, metadata, storage } = self.memory_peaks.map(|bytes| ByteCount(bytes).to_string());

@@ -112,6 +112,7 @@ async fn uploads() -> Report {
         sent_bytes: ByRole { client: Some(2 * gib), metadata: Some(0), storage: Some(4 * gib) },
         syncs: ByRole { client: Some(0), metadata: Some(3), storage: Some(5) },
         log_entries: Some(6),
+        context_switches: Some(14),
     };
     let round =
         async || TaskResult::new(Task::Upload, repeat(1, 2, Duration::from_secs(5), operation).await.unwrap(), costs);
@@ -139,7 +140,7 @@ async fn a_report_tells_rates_latencies_and_costs() {
     let text = report.text();
     assert!(text.contains("upload    2.0    ±0 %     2 GiB/s  50"), "{text}");
     assert!(
-        text.contains("upload  GiB      1.50 s             ?       2.50 s  3 GiB    4.00         3.00\n"),
+        text.contains("upload  GiB      1.50 s             ?       2.50 s  3 GiB    4.00         3.00      7.00\n"),
         "{text}"
     );
     assert_documented("bench", &[json]);

@@ -8,7 +8,11 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The counters of all processes at one time. `None` for those that did not respond.
-pub struct Usage(BTreeMap<NodeName, Option<Counters>>);
+pub struct Usage {
+    processes: BTreeMap<NodeName, Option<Counters>>,
+    /// Context switches on this machine since it started.
+    context_switches: Option<u64>,
+}
 
 #[derive(Clone, Copy)]
 struct Counters {
@@ -60,6 +64,8 @@ pub struct Costs {
     pub syncs: ByRole<u64>,
     /// Number of new entries in the Raft log.
     pub log_entries: Option<u64>,
+    /// Context switches of all processes on the machine of the client.
+    pub context_switches: Option<u64>,
 }
 
 impl Costs {
@@ -68,6 +74,7 @@ impl Costs {
             cpu_ms: self.cpu_ms.plus(other.cpu_ms),
             sent_bytes: self.sent_bytes.plus(other.sent_bytes),
             syncs: self.syncs.plus(other.syncs),
+            context_switches: self.context_switches.zip(other.context_switches).map(|(one, other)| one + other),
             log_entries: self.log_entries.zip(other.log_entries).map(|(one, other)| one + other),
         }
     }
@@ -89,23 +96,31 @@ impl Usage {
         };
         let client = NodeName { role: Role::Client, id: NodeId(0) };
         let own = Counters { uptime_ms: 0, process: own, work: own_work };
-        Usage(reports.iter().map(node).chain([(client, Some(own))]).collect())
+        Usage {
+            processes: reports.iter().map(node).chain([(client, Some(own))]).collect(),
+            context_switches: context_switches(),
+        }
     }
 
     /// Returns what all processes have used since `before`.
     pub fn since(&self, before: &Usage) -> Costs {
         let spent = |value: fn(&Counters) -> Option<u64>| {
             let since = |name: &NodeName, now: &Counters| {
-                let earlier = before.0.get(name)?.as_ref().filter(|earlier| earlier.uptime_ms <= now.uptime_ms)?;
+                let earlier =
+                    before.processes.get(name)?.as_ref().filter(|earlier| earlier.uptime_ms <= now.uptime_ms)?;
                 value(now)?.checked_sub(value(earlier)?)
             };
             self.by_role(since, |sum, next| sum + next)
         };
-        let log_index = |usage: &Usage| usage.0.values().flatten().filter_map(|node| node.work.log_index).max();
+        let log_index = |usage: &Usage| usage.processes.values().flatten().filter_map(|node| node.work.log_index).max();
         Costs {
             cpu_ms: spent(|counters| Some(counters.process?.cpu_ms)),
             sent_bytes: spent(|counters| Some(counters.work.sent_bytes)),
             syncs: spent(|counters| Some(counters.work.syncs)),
+            context_switches: self
+                .context_switches
+                .zip(before.context_switches)
+                .and_then(|(now, before)| now.checked_sub(before)),
             log_entries: log_index(self).zip(log_index(before)).and_then(|(now, before)| now.checked_sub(before)),
         }
     }
@@ -121,9 +136,13 @@ impl Usage {
         join: impl Fn(u64, u64) -> u64,
     ) -> ByRole<u64> {
         let of = |role| {
-            let mut processes = self.0.iter().filter(|(name, _)| name.role == role);
+            let mut processes = self.processes.iter().filter(|(name, _)| name.role == role);
             processes.try_fold(0, |joined, (name, now)| Some(join(joined, value(name, now.as_ref()?)?)))
         };
         ByRole { client: of(Role::Client), metadata: of(Role::Metadata), storage: of(Role::Storage) }
     }
+}
+
+fn context_switches() -> Option<u64> {
+    std::fs::read_to_string("/proc/stat").ok()?.lines().find_map(|line| line.strip_prefix("ctxt "))?.parse().ok()
 }

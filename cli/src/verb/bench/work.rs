@@ -39,6 +39,8 @@ pub enum Task {
     Upload,
     /// Download a large file again and again.
     Download,
+    /// Open a large file and wait for its first bytes, one file at a time.
+    FirstByte,
     /// Upload small files of 4 KiB each.
     SmallWrite,
     /// Download small files of 4 KiB each.
@@ -57,7 +59,7 @@ pub enum Task {
 pub fn tasks(kind: Kind) -> &'static [Task] {
     match kind {
         Kind::Upload => &[Task::Upload],
-        Kind::Download => &[Task::Download],
+        Kind::Download => &[Task::Download, Task::FirstByte],
         Kind::Small => &[Task::SmallWrite, Task::SmallRead],
         Kind::Metadata => &[Task::Create, Task::Stat, Task::List, Task::Delete],
     }
@@ -73,6 +75,7 @@ impl Task {
         match self {
             Task::Upload => "upload",
             Task::Download => "download",
+            Task::FirstByte => "first byte",
             Task::SmallWrite => "small write",
             Task::SmallRead => "small read",
             Task::Create => "create",
@@ -231,6 +234,14 @@ impl Bench {
                 self.repeat(large, self.plan.files_max, put).await
             }
             Task::Download => self.repeat(large, u64::MAX, async |_| Ok(self.get(self.downloaded()?).await?)).await,
+            Task::FirstByte => {
+                let request = DownloadRequest { starts_early: true, ..DownloadRequest::default() };
+                let begin = async |_| {
+                    self.client.open(FileTarget::Name(self.downloaded()?), &request).await?.next().await?;
+                    Ok(0)
+                };
+                self.repeat(1, u64::MAX, begin).await
+            }
             Task::SmallWrite => {
                 let took = self
                     .repeat(many, u64::MAX, async |number| {

@@ -1,11 +1,12 @@
 //! Runs blocking jobs on as few threads as possible.
 //!
 //! Most jobs find their data in memory, and take less time than waking a thread. So one thread runs all jobs that were posted
-//! together. Jobs that have not begun after [`WAIT_MAX`] get threads of their own, so that a slow disk read delays no other job.
+//! together. Jobs that have not begun after [`WAIT_MAX`] get threads of their own, and results wait no longer either. So a slow
+//! disk read hardly delays other jobs.
 
 #![allow(clippy::disallowed_methods, reason = "the one owner of threads")]
 
-use super::{Job, Scope, perform};
+use super::{Delivery, Job, Scope, perform};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,17 +31,36 @@ impl JobBatches {
     async fn hand_out(self: Arc<Self>) {
         let jobs = std::mem::take(&mut *self.0.lock());
         let is_single = jobs.len() == 1;
-        let batch = Arc::new(Mutex::new(jobs));
-        let add_thread = || {
-            let batch = batch.clone();
-            let next = move || batch.lock().pop_front();
-            tokio::task::spawn_blocking(|| std::iter::from_fn(next).for_each(|(scope, job)| perform(&scope, job)))
-        };
-        let first = add_thread();
-        if !is_single && tokio::time::timeout(WAIT_MAX, first).await.is_err() {
-            let waiting = batch.lock().len();
-            (0..waiting).for_each(|_| drop(add_thread()));
+        let batch = Arc::new(Batch { jobs: Mutex::new(jobs), results: Mutex::new(Some(Vec::new())) });
+        let first = batch.clone().add_thread();
+        if is_single {
+            let _ = first.await;
+        } else if tokio::time::timeout(WAIT_MAX, first).await.is_err() {
+            let waiting = batch.jobs.lock().len();
+            (0..waiting).for_each(|_| drop(batch.clone().add_thread()));
         }
+        let results = batch.results.lock().take();
+        results.into_iter().flatten().filter(|(scope, _)| !scope.is_killed()).for_each(|(_, deliver)| deliver());
+    }
+}
+
+struct Batch {
+    jobs: Mutex<VecDeque<(Scope, Job)>>,
+    /// Results that wait for the others, so that the runtime is woken once. `None` if the batch takes too long for that.
+    results: Mutex<Option<Vec<(Scope, Delivery)>>>,
+}
+
+impl Batch {
+    fn add_thread(self: Arc<Self>) -> tokio::task::JoinHandle<()> {
+        tokio::task::spawn_blocking(move || {
+            let jobs = std::iter::from_fn(|| self.jobs.lock().pop_front());
+            for (deliver, scope) in jobs.filter_map(|(scope, job)| Some((perform(&scope, job)?, scope))) {
+                match &mut *self.results.lock() {
+                    Some(results) => results.push((scope, deliver)),
+                    None => deliver(),
+                }
+            }
+        })
     }
 }
 

@@ -1,42 +1,45 @@
-//! Reads of the replicated state. Reads that wait at the same time share one confirmation of the leadership (read index,
-//! section 6.4 of Ongaro's dissertation).
+//! Linearizable reads of the replicated state (section 6.4 of Ongaro's dissertation).
+//!
+//! A leader applies each entry before it acknowledges it. Once it has applied an entry of its own term, its state also has all
+//! that earlier leaders have acknowledged. From then on, a read only has to know that there was no newer leader when it arrived.
+//! So the state is read while a majority confirms this. Reads that wait at the same time share one confirmation.
+//!
+//! The leader asks just enough members for their term. If they do not confirm it at once, and for the first read of a term,
+//! openraft sends heartbeats to all members (read index). No step depends on clocks.
 
 use super::{RaftHandle, StateView, not_leader};
-use dfs_core::meta::MetadataError;
+use crate::engine::raft::types::MemberId;
+use crate::engine::raft::wire::ShowTerm;
+use dfs_core::id::Role;
+use dfs_core::meta::{MetadataError, StateError};
 use dfs_core::refusal::Refusal;
+use dfs_transport::peers::{ConnectionClass, Destination};
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::raft::linearizable_read::LinearizerOption;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
 /// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
 const READ_WAIT: Duration = Duration::from_secs(1);
+/// Time after which all members are asked, if those that were asked first have not answered.
+const FEW_WAIT: Duration = Duration::from_millis(2);
 
-/// Confirms the leadership in rounds, one at a time.
+/// Receives the term in which this node was confirmed as the leader.
+pub(super) type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
+
+/// What earlier confirmations of the leadership have shown.
 #[derive(Default)]
-pub(super) struct ReadRounds {
-    /// Number of rounds that have begun.
-    begun: AtomicU64,
-    /// The number of the last round that has ended, from zero, and its result. Locked during a round.
-    last: Mutex<Option<(u64, Result<(), Refusal>)>>,
-}
-
-impl ReadRounds {
-    /// Returns the result of a round that began after this call. An earlier one may lack a write that the caller has seen.
-    async fn share<F: Future<Output = Result<(), Refusal>>>(&self, round: impl FnOnce() -> F) -> Result<(), Refusal> {
-        let next = self.begun.load(Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if let Some((_, result)) = last.as_ref().filter(|(number, _)| *number >= next) {
-            return result.clone();
-        }
-        let number = self.begun.fetch_add(1, Ordering::SeqCst);
-        let result = round().await;
-        *last = Some((number, result.clone()));
-        result
-    }
+pub(super) struct Confirmations {
+    /// The last term in which this node has led and has applied an entry of that term, or 0.
+    term: AtomicU64,
+    /// Selects the members that are asked first. It grows whenever they were too slow.
+    turn: AtomicUsize,
 }
 
 impl RaftHandle {
@@ -46,15 +49,79 @@ impl RaftHandle {
     /// # Errors
     /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a quorum.
     pub async fn read_index(&self) -> Result<(), Refusal> {
-        self.check_leads(&self.0.states.borrow())?;
-        self.0.reads.share(|| Box::pin(self.confirm_leadership())).await
+        self.confirmed_term().await.map(drop)
     }
 
-    async fn confirm_leadership(&self) -> Result<(), Refusal> {
+    /// Returns the term in which a quorum has confirmed this leader after this call.
+    async fn confirmed_term(&self) -> Result<u64, Refusal> {
+        self.check_leads(&self.0.states.borrow())?;
+        let (handle, (read, confirmed)) = (self.clone(), oneshot::channel());
+        // A confirmation that has already begun may have missed a newer leader.
+        self.0.reads.add(read, async move |reads| {
+            let result = handle.confirm_leadership().await;
+            reads.into_iter().for_each(|read| drop(read.send(result.clone())));
+        });
+        confirmed.await.unwrap_or(Err(Refusal::Stopping))
+    }
+
+    /// Returns the current term if this node has applied an entry of it as the leader.
+    fn settled_term(&self) -> Option<u64> {
+        let term = self.0.confirmations.term.load(Ordering::Acquire);
+        (term == self.0.states.borrow().term).then_some(term)
+    }
+
+    async fn confirm_leadership(&self) -> Result<u64, Refusal> {
+        let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
+        let mut few = pin!(self.ask_few(term));
+        let early = timeout(FEW_WAIT, &mut few).await;
+        if early == Ok(true) {
+            return Ok(term);
+        }
+        tokio::select! {
+            biased;
+            true = few, if early.is_err() => Ok(term),
+            result = Box::pin(self.ask_all()) => {
+                self.0.confirmations.turn.fetch_add(1, Ordering::Relaxed);
+                result
+            }
+        }
+    }
+
+    /// Returns true if this node and some other members, which are a majority together, have not voted after `term`. Other
+    /// votes in `term` do not matter, because a term has only one leader.
+    pub(in crate::engine::raft) async fn ask_few(&self, term: u64) -> bool {
+        let members = || self.0.raft.metrics().borrow_watched().membership_config.clone();
+        let asked = members();
+        // While the members change, there are two sets of voters.
+        let [voters] = &asked.membership().get_joint_config()[..] else { return false };
+        if !voters.contains(&self.member()) {
+            return false;
+        }
+        let agrees = async |&to: &MemberId| {
+            let address = self.0.addresses.get(to).or(asked.get_node(&to).map(|member| member.address));
+            let Some(address) = address else { return false };
+            let node = Destination { address, role: Role::Metadata, node: Some(to.node) };
+            let (request, deadline) = (ShowTerm { to }, Instant::now() + READ_WAIT);
+            let theirs = self.0.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
+            theirs.is_ok_and(|theirs| theirs <= term)
+        };
+        let mut others: Vec<MemberId> = voters.iter().copied().filter(|voter| *voter != self.member()).collect();
+        let first = self.0.confirmations.turn.load(Ordering::Relaxed).checked_rem(others.len());
+        others.rotate_left(first.unwrap_or(0));
+        let answers = join_all(others[..voters.len() / 2].iter().map(agrees)).await;
+        !answers.contains(&false) && self.0.log.term() == Some(term) && members() == asked
+    }
+
+    /// Lets openraft confirm the leadership, and waits until all committed entries are applied. Returns the term.
+    async fn ask_all(&self) -> Result<u64, Refusal> {
         let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
         match timeout(READ_WAIT, self.0.raft.ensure_linearizable(policy)).await {
             Err(_) => Err(Refusal::Unavailable),
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(applied)) => {
+                let term = applied.committed_leader_id().term;
+                self.0.confirmations.term.fetch_max(term, Ordering::AcqRel);
+                Ok(term)
+            }
             Ok(Err(RaftError::Fatal(_))) => Err(Refusal::Stopping),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(Refusal::Unavailable),
@@ -70,8 +137,20 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        self.read_index().await?;
-        self.read_local(read).await
+        let term = match self.settled_term() {
+            Some(term) => term,
+            None => self.confirmed_term().await?,
+        };
+        let confirming = async {
+            // Another leader may have acknowledged writes between two terms of this one.
+            if self.confirmed_term().await? == term { Ok(()) } else { Err(Refusal::Unavailable) }
+        };
+        let reading = self.read_local(|view| Ok::<_, StateError>((view.applied()?, read(view))));
+        // A refusal of `read` depends on the state too, so it also waits for the confirmation.
+        let ((), (applied, result)) = tokio::try_join!(biased; confirming, reading)?;
+        // The summary changes just after the store. Later reads of it must not miss what this read has seen.
+        let _ = self.0.machine.summary().wait_for(|summary| summary.applied.unwrap_or(0) >= applied).await;
+        result.map_err(|error| refusal_of(error.into()))
     }
 
     /// Reads the state of this metadata node, which may be older than the leader's.
@@ -87,30 +166,17 @@ impl RaftHandle {
         E: Into<MetadataError> + Send + 'static,
     {
         let view = self.view();
-        match self.0.scope.blocking(move || read(&view).map_err(E::into)).await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(MetadataError::Refused(refusal))) => Err(refusal),
-            Ok(Err(MetadataError::State(error))) => {
-                tracing::error!(%error, "the replicated state cannot be read");
-                Err(Refusal::Internal)
-            }
-            Err(_) => Err(Refusal::Stopping),
-        }
+        let result = self.0.scope.blocking(move || read(&view)).await.map_err(|_| Refusal::Stopping)?;
+        result.map_err(|error| refusal_of(error.into()))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn reads_that_arrive_during_a_round_share_the_next_one() {
-        let rounds = ReadRounds::default();
-        let round = async || {
-            tokio::task::yield_now().await;
-            Ok(())
-        };
-        futures_util::future::try_join_all((0..20).map(|_| rounds.share(round))).await.unwrap();
-        assert_eq!(rounds.begun.into_inner(), 2);
+fn refusal_of(error: MetadataError) -> Refusal {
+    match error {
+        MetadataError::Refused(refusal) => refusal,
+        MetadataError::State(error) => {
+            tracing::error!(%error, "the replicated state cannot be read");
+            Refusal::Internal
+        }
     }
 }

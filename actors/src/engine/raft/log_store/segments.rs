@@ -11,7 +11,7 @@
 
 use super::group::{self, Found, GroupHeader};
 use super::record::{LogHead, Record, records};
-use crate::engine::disk::directory::DIRECT_BYTES_MIN;
+use crate::engine::disk::buffer::DIRECT_BYTES_MIN;
 use crate::engine::disk::{Disk, DiskFile};
 use crate::engine::raft::codec::{CodecError, LogIdForm};
 use crate::engine::raft::{self, open_directory};

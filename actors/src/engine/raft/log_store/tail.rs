@@ -3,9 +3,10 @@
 use super::super::types::LogEntry;
 use std::collections::BTreeMap;
 
-/// Maximum total size of all entries that stay in memory, in bytes. Entries that are not durable yet stay even above this
-/// limit.
+/// Maximum memory for all entries, in bytes. Entries that are not durable yet stay even above this limit.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Memory that an entry needs in addition to its encoded size, in bytes. The nodes of the map are half full.
+const ENTRY_BYTES: usize = 2 * size_of::<CachedEntry>();
 
 struct CachedEntry {
     entry: LogEntry,
@@ -68,7 +69,7 @@ impl Tail {
     }
 
     fn evict(&mut self) {
-        while self.bytes > TAIL_BYTES_MAX {
+        while self.bytes + self.entries.len() * ENTRY_BYTES > TAIL_BYTES_MAX {
             match self.entries.first_entry() {
                 Some(first) if first.get().sequence <= self.flushed => self.bytes -= first.remove().bytes,
                 _ => return,

@@ -14,9 +14,10 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Maximum number of requests without a response.
 const PIPELINE_DEPTH: usize = 64;
@@ -24,6 +25,11 @@ const PIPELINE_DEPTH: usize = 64;
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time to send a request, and also to wait for its response.
 const STEP_WAIT: Duration = Duration::from_secs(5);
+/// How long a request without entries waits to share a packet with the next one. It tells what is committed, which no client
+/// waits for.
+const COMMIT_WAIT: Duration = Duration::from_millis(2);
+/// While requests follow each other, the other node learns only this often what is committed. So it applies large batches.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
@@ -62,15 +68,21 @@ where
     })))
 }
 
-async fn send_all<S>(
-    member: MemberId,
-    mut requests: S,
-    mut send: SendHalf,
-    under_way: mpsc::Sender<Result<(), CallError>>,
-) where
+async fn send_all<S>(member: MemberId, requests: S, mut send: SendHalf, under_way: mpsc::Sender<Result<(), CallError>>)
+where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
-    while let Some(request) = requests.next().await {
+    let mut requests = pin!(requests.peekable());
+    let mut told = (None, Instant::now());
+    while let Some(mut request) = requests.next().await {
+        // Entries are followed by a request or a heartbeat that tells that they are committed.
+        let is_followed =
+            !request.entries.is_empty() || matches!(timeout(COMMIT_WAIT, requests.as_mut().peek()).await, Ok(Some(_)));
+        if is_followed && told.1.elapsed() < COMMIT_INTERVAL {
+            request.leader_commit = told.0;
+        } else {
+            told = (request.leader_commit, Instant::now());
+        }
         send.set_deadline(Instant::now() + STEP_WAIT);
         let sent = send.send_message(&Append::new(&request, member)).await;
         let failed = sent.is_err();

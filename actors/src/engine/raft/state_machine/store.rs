@@ -8,6 +8,7 @@ use super::{
     APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, StateStore, StateSummary, codec, summarise,
 };
 use crate::engine::disk::Disk;
+use crate::engine::key_value::cached::CachedStore;
 use crate::engine::key_value::{
     self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs,
 };
@@ -192,7 +193,8 @@ fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> 
 impl StateStore {
     pub(super) fn new(number: u64, store: Arc<dyn KeyValue>, disk: Arc<dyn Disk>) -> StateStore {
         let failures = Arc::new(FailureNotes { disk, worst: Mutex::new(None) });
-        StateStore { number, store: Arc::new(Watched { inner: store, failures }) }
+        let cached: Arc<dyn KeyValue> = Arc::new(CachedStore::new(store));
+        StateStore { number, store: Arc::new(Watched { inner: cached, failures }) }
     }
 }
 

@@ -1,0 +1,61 @@
+//! How a leader confirms that it may answer reads.
+
+use super::*;
+use crate::engine::raft::types::MemberId;
+use crate::engine::raft::wire::ShowTerm;
+use openraft::raft::AppendEntriesRequest;
+
+/// Returns the leader after its first read, and the other nodes.
+async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
+    within(async {
+        loop {
+            let leader = cluster.leader().await;
+            let raft = cluster.nodes[&leader].raft.clone();
+            if raft.read_index().await.is_ok() {
+                return (raft, cluster.nodes.keys().copied().filter(|node| *node != leader).collect());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
+    let cluster = Cluster::start(3).await;
+    let (leader, others) = settled(&cluster).await;
+    let term = leader.state().term;
+    // Each follows the other one.
+    for (follower, newer, later) in [(0, 1, 100), (1, 0, 101)] {
+        let [follower, newer] = [follower, newer].map(|place| &cluster.nodes[&others[place]].raft);
+        let vote = codec::VoteForm { term: term + later, committed: true, node: newer.member() }.into();
+        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        within(follower.engine().raft.append_entries(heartbeat)).await.unwrap();
+    }
+    assert!(!within(leader.ask_few(term)).await);
+}
+
+#[tokio::test]
+async fn reads_go_on_without_either_follower() {
+    for lost in 0..2 {
+        let mut cluster = Cluster::start(3).await;
+        cluster.write(register(1)).await;
+        let (_, others) = settled(&cluster).await;
+        cluster.kill(others[lost]).await;
+        let (leader, _) = settled(&cluster).await;
+        assert_eq!(within(leader.read(|view| meta::all_nodes(view))).await.map(|nodes| nodes.len()), Ok(1));
+    }
+}
+
+#[tokio::test]
+async fn a_node_tells_its_term_only_for_its_present_log() {
+    let cluster = Cluster::start(1).await;
+    let (leader, _) = settled(&cluster).await;
+    let world = World::production("other");
+    let peers = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into()).peers();
+    let node = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
+    let ask = async |to| peers.call(&node, ConnectionClass::Control, &ShowTerm { to }, Instant::now() + PATIENCE).await;
+    assert_eq!(ask(leader.member()).await, Ok(leader.state().term));
+    let earlier = MemberId { log: !leader.member().log, ..leader.member() };
+    assert_eq!(ask(earlier).await, Err(CallError::Refused(Refusal::NotPermitted)));
+}

@@ -17,9 +17,7 @@ use crate::settings::ClientSettings;
 use crate::source::{FileSource, ReaderSource, Source};
 use crate::upload::{self, UploadRequest};
 use dfs_core::id::{FileId, GroupIndex, RequestId, Role};
-use dfs_core::limit::{
-    CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX, LOCATE_PAGE_MAX, METADATA_ATTEMPT_MS, UDP_PAYLOAD_BYTES_MAX,
-};
+use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX, LOCATE_PAGE_MAX, METADATA_ATTEMPT_MS};
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
@@ -107,10 +105,7 @@ impl Client {
         let seeds: Vec<HostAddress> = seeds.into_iter().map(Into::into).collect();
         let first = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
-            // The settings of each node limit the packets in both directions.
-            let settings =
-                EndpointSettings { listen, max_udp_payload: UDP_PAYLOAD_BYTES_MAX, ..EndpointSettings::default() };
-            Endpoint::bind(world, identity.clone(), settings)
+            Endpoint::bind(world, identity.clone(), EndpointSettings { listen, ..EndpointSettings::default() })
         };
         let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
         let endpoint = match (settings.listen, first) {

@@ -285,8 +285,6 @@ pub const CONTROL_IDLE_MS: u64 = 2_000;
 pub const STORAGE_KEEP_ALIVE_MS: u64 = 3_500;
 /// Like [`CONTROL_IDLE_MS`] for the connections of storage nodes.
 pub const STORAGE_IDLE_MS: u64 = 7_500;
-/// Size of the largest UDP payload that can be allowed, in bytes. Few paths other than loopback carry it.
-pub const UDP_PAYLOAD_BYTES_MAX: u16 = 65_000;
 /// Time after which a bulk connection, which is used for chunk data, is closed if the other side sends nothing.
 pub const BULK_IDLE_MS: u64 = 10_000;
 /// Time after which a connection without requests is no longer kept alive.

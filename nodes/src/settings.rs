@@ -49,7 +49,7 @@ const REQUIRED: &str = "none; must be set";
 
 /// The valid UDP payload sizes, in bytes. QUIC needs at least 1200. Ten packets of the maximum size fit into one send
 /// call of the kernel.
-const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=dfs_core::limit::UDP_PAYLOAD_BYTES_MAX;
+const UDP_PAYLOAD_BYTES: RangeInclusive<u16> = 1200..=65_000;
 /// The default for the maximum UDP payload size, in bytes.
 pub const UDP_PAYLOAD_BYTES_DEFAULT: u16 = 16_000;
 

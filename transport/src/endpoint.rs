@@ -33,8 +33,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long [`Endpoint::close`] waits for peers to confirm that their connections are closed.
+/// How long [`Endpoint::close`] of a node repeats that it has closed, to peers that still send (RFC 9000, section 10.2.1).
 const CLOSE_WAIT: Duration = Duration::from_millis(100);
+/// The same for a client. It only needs to say so once, and a user waits for it.
+const CLIENT_CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 /// The address and the limits of an [`Endpoint`].
 #[derive(Clone, Debug)]
@@ -258,12 +260,13 @@ impl Endpoint {
         self.shared.connections[role as usize].value()
     }
 
-    /// Closes all connections and accepts no new ones. Waits up to 100 ms for peers to confirm.
+    /// Closes all connections and accepts no new ones. Notifies the peers, which takes up to 100 ms.
     pub async fn close(&self) {
         self.shared.quinn.set_server_config(None);
         self.shared.quinn.close(quinn::VarInt::from_u32(0), b"");
-        // Peers that do not confirm in time notice by their own timeouts.
-        let _ = tokio::time::timeout(CLOSE_WAIT, self.shared.quinn.wait_idle()).await;
+        let wait = if self.shared.identity.peer().role.is_client() { CLIENT_CLOSE_WAIT } else { CLOSE_WAIT };
+        // Peers that miss this notice by their own timeouts.
+        let _ = tokio::time::timeout(wait, self.shared.quinn.wait_idle()).await;
     }
 }
 

@@ -6,7 +6,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, plain};
 use crate::local_file;
 use dfs_core::id::NodeName;
-use dfs_core::limit::UDP_PAYLOAD_BYTES_MAX;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
@@ -68,8 +67,7 @@ fn settings_text(record: &ClusterRecord, name: NodeName) -> String {
     let text = format!(
         "# Settings of {name}, which you may edit; see `dfs-cli node --help`.\n\
          node = {}\nlisten = \"127.0.0.1:{port}\"\ndata = \"data\"\nca = \"../../certs/ca.pem\"\n\
-         certificate = \"../../certs/{name}.pem\"\nkey = \"../../certs/{name}.key\"\n\
-         max_udp_payload_bytes = {UDP_PAYLOAD_BYTES_MAX}\n",
+         certificate = \"../../certs/{name}.pem\"\nkey = \"../../certs/{name}.key\"\n",
         name.id,
     );
     text + &format!("metadata = {:?}\n", record.metadata_addresses())

@@ -364,6 +364,22 @@ async fn a_peer_that_shuts_down_reports_it() {
 }
 
 #[tokio::test]
+async fn a_client_that_ends_right_after_closing_has_notified_its_peers() {
+    let fixture = Fixture::new();
+    let (server, world) = (fixture.server(1, echo), World::production("client"));
+    let client = bind(&world, fixture.identity(Role::Client, "alice"));
+    client.peers().call(&storage(1, &server), ConnectionClass::Bulk, &request(), within(30)).await.unwrap();
+    assert_eq!(server.connections(Role::Client), 1);
+    client.close().await;
+    world.scope.kill();
+    let before_idle = Instant::now() + Duration::from_millis(dfs_core::limit::BULK_IDLE_MS / 2);
+    while server.connections(Role::Client) > 0 {
+        assert!(Instant::now() < before_idle, "the server still has the connection");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_killed_world_leaves_no_task() {
     let fixture = Fixture::new();
     let world = World::production("peer");

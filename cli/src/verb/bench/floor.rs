@@ -13,7 +13,7 @@ use crate::table::Table;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::id::{NodeId, Role};
-use dfs_core::limit::{DISK_PIECE_BYTES, UDP_PAYLOAD_BYTES_MAX};
+use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::{Request, Service};
 use dfs_nodes::{DirectoryDisk, Disk, DiskBuffer, DiskFile};
@@ -49,7 +49,7 @@ const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// A part of an operation that is measured alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// Send data to another endpoint over QUIC, with the settings of a local cluster. Both endpoints are in this process.
+    /// Send data to another endpoint over QUIC, with the settings of all nodes. Both endpoints are in this process.
     Hop,
     Sha256,
     /// Encrypt data, as a part of `Hop`.
@@ -205,8 +205,7 @@ impl PartsBench {
             let issued = authority.issue(role, name, VALIDITY, world.wall_clock.now()).map_err(failed)?;
             let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
                 .map_err(failed)?;
-            let (listen, max_udp_payload) = ((Ipv4Addr::LOCALHOST, 0).into(), UDP_PAYLOAD_BYTES_MAX);
-            let settings = EndpointSettings { listen, max_udp_payload, ..EndpointSettings::default() };
+            let settings = EndpointSettings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..EndpointSettings::default() };
             Endpoint::bind(world, identity, settings).map_err(failed)
         };
         let (client, server) = (endpoint(Role::Client, "bench")?, endpoint(Role::Storage, "1")?);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::engine::raft::types::MemberId;
 use crate::engine::raft::wire::ShowTerm;
-use openraft::raft::AppendEntriesRequest;
+use std::sync::atomic::AtomicU64;
 
 /// Returns the leader after its first read, and the other nodes.
 async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
@@ -20,19 +20,39 @@ async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
     .await
 }
 
+/// Stands in for a member. It only tells its term, so the leader cannot learn that from another answer.
+struct Voter(World, Arc<AtomicU64>);
+
+impl Dispatch for Voter {
+    fn dispatch(&self, inbound: InboundRequest) {
+        if inbound.decode::<ShowTerm>().is_ok() {
+            let term = self.1.load(Ordering::SeqCst);
+            self.0.scope.spawn(async move { inbound.exchange.reply(&term).await });
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
-    let cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start(3).await;
     let (leader, others) = settled(&cluster).await;
-    let term = leader.state().term;
-    // Each follows the other one.
-    for (follower, newer, later) in [(0, 1, 100), (1, 0, 101)] {
-        let [follower, newer] = [follower, newer].map(|place| &cluster.nodes[&others[place]].raft);
-        let vote = codec::VoteForm { term: term + later, committed: true, node: newer.member() }.into();
-        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        within(follower.engine().raft.append_entries(heartbeat)).await.unwrap();
+    let (term, world) = (leader.state().term, World::production("voters"));
+    let theirs = Arc::new(AtomicU64::new(term));
+    let mut endpoints = Vec::new();
+    for other in others {
+        let address = cluster.kill(other).await;
+        let endpoint = cluster.endpoint(&world, Role::Metadata, &other.to_string(), address);
+        endpoint.serve(Arc::new(Voter(world.clone(), theirs.clone())));
+        endpoints.push(endpoint);
     }
-    assert!(!within(leader.ask_few(term)).await);
+    within(async {
+        while !leader.ask_few(term).await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    theirs.store(term + 1, Ordering::SeqCst);
+    assert_eq!(within(leader.read_index()).await, Err(Refusal::Unavailable));
 }
 
 #[tokio::test]

@@ -7,9 +7,12 @@
 use crate::id::NodeId;
 use crate::location::Domains;
 use crate::refusal::Refusal;
+use crate::time::ClusterTime;
 
 /// A node that others report as slow is this many times less likely to be chosen for new chunks.
 const SLOW_ODDS: u64 = 8;
+/// Milliseconds for which small chunks prefer the same primary.
+pub const PRIMARY_TURN_MS: u64 = 50;
 
 /// A storage node that can be chosen for a group of chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +73,19 @@ pub fn choose(
         draw(&avoided, needed, &mut random, &mut chosen);
     }
     Ok(chosen.iter().map(|candidate| candidate.node).collect())
+}
+
+/// Moves the node to the front of `chosen` that should be the primary of a small chunk at the time `now`.
+///
+/// Small chunks that are written at about the same time thus have the same primary wherever they can, and share packets and
+/// fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous hashing; Thaler and Ravishankar 1998). Nodes that are slow
+/// or have no recent heartbeat come last.
+pub fn share_primary(chosen: &mut [NodeId], candidates: &[PlacementCandidate], now: ClusterTime) {
+    let turn = SplitMix64(now.0 / PRIMARY_TURN_MS).next();
+    chosen.sort_by_cached_key(|node| {
+        let candidate = candidates.iter().find(|candidate| candidate.node == *node);
+        (candidate.map(|candidate| (!candidate.fresh, candidate.slow)), SplitMix64(turn ^ node.0).next())
+    });
 }
 
 /// Adds random nodes from `from` to `chosen` until `chosen` has `count` nodes or none is left. Nodes with recent

@@ -49,10 +49,7 @@ impl NamespaceArguments {
         let need = self.placing(move |view| meta::creation_state(view, &asked)).await?;
         let PlacementNeed::Needed { replication, write_quorum } = need else { return Err(Refusal::Malformed) };
         self.raft.check_space().await?;
-        let nodes = match create.size_hint {
-            Some(0) => Vec::new(),
-            _ => self.choose(replication, write_quorum, &[], deadline).await?,
-        };
+        let nodes = self.choose(replication, write_quorum, &[], create.size_hint, deadline).await?;
         let file = self.ids.draw(&self.raft, self.entropy.number()).await?;
         let blob = BlobId { file, random: self.entropy.number() };
         let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));

@@ -4,6 +4,7 @@ use super::NamespaceArguments;
 use crate::engine::raft::StateView;
 use crate::token_issuer::TokenIssuer;
 use dfs_core::id::{FileId, NodeId};
+use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
     self, Allocation, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
 };
@@ -16,20 +17,30 @@ use dfs_core::wire::metadata::{
 use tokio::time::Instant;
 
 impl NamespaceArguments {
+    /// Chooses the storage nodes for a group of chunks. `size` is that of the file in bytes, if it is known.
     pub(super) async fn choose(
         &self,
         replication: u8,
         write_quorum: u8,
         excluded: &[NodeId],
+        size: Option<u64>,
         deadline: Instant,
     ) -> Result<Vec<NodeId>, Refusal> {
+        if size == Some(0) {
+            return Ok(Vec::new());
+        }
         let registered = self.raft.storage_nodes().staying().collect();
         let candidates = self.watcher.candidates(registered, deadline).await?;
         let (wanted, needed) = (usize::from(replication), usize::from(write_quorum));
-        let chosen = placement::choose(&candidates, wanted, needed, excluded, self.entropy.number());
+        let mut chosen = placement::choose(&candidates, wanted, needed, excluded, self.entropy.number());
         // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
         if chosen.is_err() {
             self.raft.check_leadership()?;
+        }
+        if let Ok(nodes) = &mut chosen
+            && size.is_some_and(|size| size <= EAGER_CHUNK_BYTES_MAX.into())
+        {
+            placement::share_primary(nodes, &candidates, self.raft.cluster_time());
         }
         chosen
     }
@@ -68,10 +79,7 @@ impl NamespaceArguments {
             PlacementNeed::Done(created) => created,
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
-                let nodes = match request.size_hint {
-                    Some(0) => Vec::new(),
-                    _ => self.choose(replication, write_quorum, &[], deadline).await?,
-                };
+                let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
                 self.raft.write(CreateUpload { request, nodes, random: self.entropy.number() }).await?
             }
         };
@@ -93,7 +101,7 @@ impl NamespaceArguments {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.file, request.reports).await?;
-                let nodes = self.choose(replication, write_quorum, &request.excluded, deadline).await?;
+                let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
                 self.raft.write(PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
             }
         };

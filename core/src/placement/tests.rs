@@ -124,3 +124,23 @@ fn a_slow_node_is_chosen_less_often_but_still_sometimes() {
     assert!((100..250).contains(&slow), "a fortieth of the odds is its share: {slow} of 4000");
     assert!(quick > 5 * slow, "{quick}");
 }
+
+#[test]
+fn small_chunks_share_a_primary_for_a_short_time_and_healthy_nodes_take_turns() {
+    let slow = PlacementCandidate { slow: true, ..candidate(4, 100) };
+    let silent = PlacementCandidate { fresh: false, ..candidate(5, 100) };
+    let candidates = [candidate(1, 100), candidate(2, 100), candidate(3, 100), slow, silent];
+    let order = |nodes: [u64; 5], now| {
+        let mut nodes = nodes.map(NodeId);
+        share_primary(&mut nodes, &candidates, ClusterTime(now));
+        nodes.map(|node| node.0)
+    };
+    let mut primaries = [0; 3];
+    for start in (0..3000).map(|turn| turn * PRIMARY_TURN_MS) {
+        let first = order([1, 2, 3, 4, 5], start);
+        assert_eq!(order([5, 4, 3, 2, 1], start + PRIMARY_TURN_MS - 1), first);
+        assert_eq!(first[3..], [4, 5]);
+        primaries[first[0] as usize - 1] += 1;
+    }
+    primaries.into_iter().for_each(|count| assert_about(count, 1000));
+}

@@ -7,10 +7,19 @@ use dfs_client::Client;
 use dfs_transport::world::World;
 use std::pin::Pin;
 
+/// Default limit of threads for blocking jobs. It is that of Tokio.
+pub const THREADS_MAX: usize = 512;
+
 /// Runs a future to completion in a new Tokio runtime. Does not wait for an unfinished read of standard input.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_with(THREADS_MAX, work)
+}
+
+/// Like [`block_on`], with at most `threads` threads for blocking jobs.
+pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .max_blocking_threads(threads)
         .build()
         .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot start a runtime: {cause}")))?;
     // With a boxed future, the compiler generates the code of the runtime once, not once per command.
@@ -56,8 +65,8 @@ pub fn run_with_client<T>(
     })
 }
 
-/// Stops this process from getting huge pages. The allocator asks for them because they make transfers cheaper. A process
-/// with many small objects and threads would only need more memory.
+/// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process
+/// with many threads would need much more memory.
 pub fn avoid_huge_pages() {
     // If the kernel refuses, the process just needs more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

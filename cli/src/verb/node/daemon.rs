@@ -6,8 +6,9 @@ use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::launcher::follow_faults;
 use crate::logging::Repeats;
-use crate::runtime::block_on;
+use crate::runtime::{THREADS_MAX, block_on_with};
 use dfs_client::{Identity, World};
+use dfs_core::id::Role;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
@@ -23,6 +24,9 @@ const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 
 /// How often a node reads its certificate again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Maximum number of threads for blocking jobs of a metadata node. Each keeps memory of its own, and its jobs are mostly short.
+const METADATA_THREADS_MAX: usize = 16;
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {
@@ -47,7 +51,8 @@ pub fn run(
     repeats: Repeats,
     fault_file: Option<PathBuf>,
 ) -> Result<(), Failure> {
-    block_on(async move {
+    let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
+    block_on_with(threads, async move {
         let mut interrupt = Interrupt::listen()?;
         let mut environment = Environment::production(&settings).map_err(unusable)?;
         let scope = environment.world.scope.clone();

@@ -1,8 +1,8 @@
 //! Runs blocking jobs on as few threads as possible.
 //!
 //! Most jobs find their data in memory, and take less time than waking a thread. So one thread runs all jobs that were posted
-//! together. Results wait for the others up to [`WAIT_MAX`]. While jobs have not begun, the number of threads doubles at that
-//! interval. So slow disk reads hardly delay other jobs.
+//! together. Jobs that have not begun after [`WAIT_MAX`] get threads of their own, and results wait no longer either. So a slow
+//! disk read hardly delays other jobs.
 
 #![allow(clippy::disallowed_methods, reason = "the one owner of threads")]
 
@@ -35,19 +35,12 @@ impl JobBatches {
         let first = batch.clone().add_thread();
         if is_single {
             let _ = first.await;
-        } else {
-            let _ = tokio::time::timeout(WAIT_MAX, first).await;
+        } else if tokio::time::timeout(WAIT_MAX, first).await.is_err() {
+            let waiting = batch.jobs.lock().len();
+            (0..waiting).for_each(|_| drop(batch.clone().add_thread()));
         }
         let results = batch.results.lock().take();
         results.into_iter().flatten().filter(|(scope, _)| !scope.is_killed()).for_each(|(_, deliver)| deliver());
-        // Each thread costs memory, and more threads do not help if the CPUs are busy.
-        let mut threads = 1;
-        let waiting = || batch.jobs.lock().len();
-        while waiting() > 0 {
-            (0..waiting().min(threads)).for_each(|_| drop(batch.clone().add_thread()));
-            threads = threads.saturating_mul(2);
-            tokio::time::sleep(WAIT_MAX).await;
-        }
     }
 }
 

@@ -125,7 +125,7 @@ impl NamespaceArguments {
             ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request)).await,
             LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
             StatFile::METHOD => {
-                respond(inbound, |StatFile { target }, _| raft.read(move |view| meta::stat(view, &target))).await;
+                respond(inbound, |StatFile { target }, _| raft.look_up(move |view| meta::stat(view, &target))).await;
             }
             ListFiles::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::list(view, &request))).await;
@@ -153,7 +153,7 @@ impl NamespaceArguments {
             CopyFile::METHOD => respond(inbound, |request: CopyFile, _| raft.write(request)).await,
             SetAttributes::METHOD => respond(inbound, |request: SetAttributes, _| raft.write(request)).await,
             FindEntry::METHOD => {
-                respond(inbound, |FindEntry { name }, _| raft.read(move |view| meta::find_entry(view, &name))).await;
+                respond(inbound, |FindEntry { name }, _| raft.look_up(move |view| meta::find_entry(view, &name))).await;
             }
             ListExtents::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::list_extents(view, &request))).await;

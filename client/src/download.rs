@@ -253,11 +253,12 @@ async fn read_spans(
                 page = LocationPage { number, content, first: index.group(), cell };
             }
             let (page, budget) = (page.clone(), budget.clone());
-            reads.push_back(async move {
+            // Without the box, the queue would allocate and copy the large future several times.
+            reads.push_back(Box::pin(async move {
                 let locate = || Box::pin(locate_page(client, info.file, &page, last));
                 let locations = page.cell.get_or_try_init(locate).await?;
                 Ok((fetch_part(client, target, locations, &budget).await?, memory))
-            });
+            }));
             if std::mem::take(&mut is_early) {
                 hand_on(&mut reads, pieces).await?;
                 // The caller gets these bytes before the other reads begin.

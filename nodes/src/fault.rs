@@ -117,6 +117,10 @@ impl DiskFile for Faulty<dyn DiskFile> {
         self.real.read_at(offset, buffer)
     }
 
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        !self.switch.is(NodeFault::SlowDisk) && self.real.read_cached(offset, buffer)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.switch.delay();
         self.real.sync_data()

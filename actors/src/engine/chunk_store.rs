@@ -37,6 +37,7 @@ mod identity;
 mod index;
 pub mod inspect;
 mod maintenance;
+mod newest;
 mod reader;
 pub mod record;
 mod recovery;
@@ -278,6 +279,9 @@ impl ChunkStore {
         let key = RecordKey { chunk, epoch };
         let claim = self.shared.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
         let (shared, now) = (self.shared.clone(), Instant::now());
+        if let Some(tail) = shared.ready_tail(&claim, length, now) {
+            return shared.reserve_in(tail, claim, length, None, false).map(BeginWrite::Write);
+        }
         scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now)).await
     }
 
@@ -290,8 +294,11 @@ impl ChunkStore {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
-        let shared = self.shared.clone();
-        scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, RecordKey { chunk, epoch })).await
+        let (shared, key) = (self.shared.clone(), RecordKey { chunk, epoch });
+        match ChunkReader::open_cached(&shared, key) {
+            Some(reader) => Ok(reader),
+            None => scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, key)).await,
+        }
     }
 
     /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those

@@ -48,6 +48,11 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Fills `buffer` with the bytes at `offset`, and returns how many were read. There are fewer than `buffer.len()`
     /// only at the end of the file. Implementations retry short reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// Fills `buffer` with the bytes at `offset` if the operating system has them in memory. Returns false otherwise. Does not
+    /// block.
+    fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
+        false
+    }
     /// Writes all pieces one after the other, starting at `offset`.
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()>;
     /// Makes all earlier writes durable (fdatasync). After a failure, the caller must never rely on this file again.

@@ -22,6 +22,10 @@ pub type Pairs = Vec<Pair>;
 pub trait KeyValueView: Send + Sync + 'static {
     /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError>;
+    /// Returns what [`get`](Self::get) would, or `None` if that may need the disk. Does not block.
+    fn get_cached(&self, _key: &[u8]) -> Option<Option<Vec<u8>>> {
+        None
+    }
     /// Returns the first `limit` pairs with keys between `start` and `end`, in ascending order.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError>;
     /// Returns the pair with the highest key between `start` and `end`, or `None` if there is no key between them.

@@ -1,11 +1,10 @@
 //! Serves requests for the storage nodes that hold the chunks of a file.
 
 use super::NamespaceArguments;
-use crate::engine::raft::StateView;
 use crate::token_issuer::TokenIssuer;
 use dfs_core::id::{GroupIndex, NodeId};
 use dfs_core::limit::CHUNKS_PER_GROUP;
-use dfs_core::meta::{self, MetadataError};
+use dfs_core::meta::{self, MetadataError, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{GroupLocations, GroupPage, LocateGroups, OpenFile, OpenedFile};
 use std::collections::BTreeSet;
@@ -19,14 +18,14 @@ impl NamespaceArguments {
 
     /// Looks up a file, and also locates its chunks if they are a single group.
     pub(super) async fn open(&self, request: OpenFile, client: &str) -> Result<OpenedFile, Refusal> {
-        let read = move |view: &StateView| {
+        let read = move |view: &dyn StateReader| {
             let info = meta::stat(view, &request.target)?;
             let is_one_group = info.extents == 0 && info.chunk_size.chunk_count(info.size) <= CHUNKS_PER_GROUP.into();
             let first = LocateGroups { file: info.file, content: info.file, first: GroupIndex(0), limit: 1 };
             let groups = if is_one_group { meta::locate(view, &first)? } else { Vec::new() };
             Ok::<_, MetadataError>((info, groups))
         };
-        let (file, groups) = self.raft.read(read).await?;
+        let (file, groups) = self.raft.look_up(read).await?;
         Ok(OpenedFile { file, locations: self.with_tokens(groups, client)? })
     }
 

@@ -41,6 +41,17 @@ impl DiskFile for SimFile {
         })
     }
 
+    /// Half of each file counts as cached, so that both ways of reading are used.
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let (length, is_alive) = (buffer.len() as u64, self.disk.alive(self.incarnation).is_ok());
+        let content = self.content.lock();
+        is_alive
+            && offset.count_ones() % 2 == 1
+            && offset + length <= content.length()
+            && content.check_readable(offset, length).is_ok()
+            && content.read(offset, buffer) == buffer.len()
+    }
+
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()> {
         let length: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
         self.reserve(offset, length)?;

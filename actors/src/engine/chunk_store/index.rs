@@ -5,13 +5,15 @@
 //! of this store is rebuilt from the segments. The totals, and the bytes that are used in each segment, change in the same
 //! batch as the records, so that all agree after a crash.
 //!
-//! All methods block the thread.
+//! All methods block the thread, except [`ChunkIndex::get_cached`].
 
+use super::newest::NewestRecords;
 use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_at};
 use crate::engine::disk::Disk;
 use crate::engine::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex as Index, Epoch, FileId, StoreId};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -120,13 +122,27 @@ impl UseChanges {
 pub struct ChunkIndex {
     store: StoreId,
     pairs: Arc<dyn KeyValue>,
+    /// Changes just after `pairs`. `None` during recovery.
+    newest: Option<Mutex<NewestRecords>>,
 }
 
 impl ChunkIndex {
     /// Creates the index of the chunk store `store` on the key-value store `pairs`.
     #[must_use]
     pub fn new(store: StoreId, pairs: Arc<dyn KeyValue>) -> ChunkIndex {
-        ChunkIndex { store, pairs }
+        ChunkIndex { store, pairs, newest: None }
+    }
+
+    /// Keeps the newest records in memory from now on. Without a readable end of the index, it keeps none.
+    #[must_use]
+    pub fn with_cache(self) -> ChunkIndex {
+        ChunkIndex { newest: self.last().ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
+    }
+
+    /// Returns what [`ChunkIndex::get`] would, or `None` if that may need the disk. The result may be outdated while the record
+    /// is being written or deleted.
+    pub fn get_cached(&self, key: &RecordKey) -> Option<Option<Location>> {
+        self.newest.as_ref()?.lock().get(key)
     }
 
     /// Returns the location of the record with this key, or `None` if the index has no such record.
@@ -188,15 +204,20 @@ impl ChunkIndex {
         totals: &Totals,
     ) -> Result<(), KeyValueError> {
         let (mut batch, mut uses) = (Batch::new(), UseChanges::default());
-        for (key, location) in records {
-            batch.put(encode_key(&key), encode_location(&location));
-            uses.add(&location);
+        let records: Vec<_> = records.into_iter().collect();
+        for (key, location) in &records {
+            batch.put(encode_key(key), encode_location(location));
+            uses.add(location);
         }
         replaced.iter().for_each(|record| uses.subtract(&record.location));
         put_holes(&mut batch, replaced);
         self.put_uses(&mut batch, uses)?;
         put_totals(&mut batch, totals);
-        self.pairs.commit(batch, Durability::Buffered)
+        self.pairs.commit(batch, Durability::Buffered)?;
+        if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
+            records.into_iter().for_each(|(key, location)| newest.insert(key, location));
+        }
+        Ok(())
     }
 
     /// Adds holes that were never in the index, because a start has found that their records cannot be used.
@@ -243,7 +264,11 @@ impl ChunkIndex {
         put_holes(&mut batch, records);
         self.put_uses(&mut batch, uses)?;
         put_totals(&mut batch, totals);
-        self.pairs.commit(batch, Durability::Synced)
+        self.pairs.commit(batch, Durability::Synced)?;
+        if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
+            records.iter().for_each(|record| newest.remove(&record.key));
+        }
+        Ok(())
     }
 
     /// Returns all holes.

@@ -55,8 +55,21 @@ impl ChunkReader {
                 }
             }
         };
+        Ok(ChunkReader::new(shared, record))
+    }
+
+    /// Opens the record with this key if all that is needed is in memory and intact. Does not block.
+    pub(super) fn open_cached(shared: &Arc<SharedStore>, key: RecordKey) -> Option<ChunkReader> {
+        let location = shared.index.get_cached(&key)??;
+        let segment = shared.segments.get_open(location.position.segment)?;
+        let (offset, mut bytes) = Record::first_read(&location);
+        segment.file.read_cached(offset, &mut bytes).then_some(())?;
+        Some(ChunkReader::new(shared.clone(), Record::decode(key, segment, location, bytes).ok()?))
+    }
+
+    fn new(shared: Arc<SharedStore>, record: Record) -> ChunkReader {
         shared.reads.fetch_add(1, Ordering::Relaxed);
-        Ok(ChunkReader { shared, record: Arc::new(record) })
+        ChunkReader { shared, record: Arc::new(record) }
     }
 
     /// Returns the checksums that are stored with the chunk.
@@ -121,7 +134,6 @@ fn unreadable(shared: &SharedStore, key: &RecordKey, position: Position, error: 
 impl Record {
     /// Reads the trailer of a record, and also the payload if the chunk is small.
     fn open(shared: &SharedStore, key: RecordKey, location: Location) -> Result<Record, StoreError> {
-        let layout = location.layout;
         let damaged = |why: &str| {
             if shared.is_deleted(&key) {
                 return StoreError::Missing;
@@ -131,29 +143,36 @@ impl Record {
         };
         let segment = shared.segments.get(location.position.segment);
         let segment = segment.map_err(|error| unreadable(shared, &key, location.position, &error))?;
-        let small = layout.payload_length <= SMALL_BYTES_MAX;
-        let (from, payload_bytes) = if small {
-            (u64::from(layout.payload_offset), layout.payload_length as usize)
-        } else {
-            (layout.trailer_offset(), 0)
-        };
-        let mut bytes = vec![0; payload_bytes + layout.trailer_bytes()];
-        match segment.file.read_at(location.position.offset + from, &mut bytes) {
-            Ok(length) if length == bytes.len() => {}
-            Ok(_) => return Err(damaged("its segment is too short")),
-            Err(error) => return Err(unreadable(shared, &key, location.position, &error)),
+        let (offset, mut bytes) = Record::first_read(&location);
+        match segment.file.read_at(offset, &mut bytes) {
+            Ok(length) if length == bytes.len() => Record::decode(key, segment, location, bytes).map_err(damaged),
+            Ok(_) => Err(damaged("its segment is too short")),
+            Err(error) => Err(unreadable(shared, &key, location.position, &error)),
         }
-        let trailer = Trailer::decode(&bytes[payload_bytes..], layout.payload_length)
+    }
+
+    /// Returns the offset in the segment of what opening a record reads, and a buffer for it.
+    fn first_read(Location { layout, position, .. }: &Location) -> (u64, Vec<u8>) {
+        let payload_bytes = if layout.payload_length <= SMALL_BYTES_MAX { layout.payload_length } else { 0 };
+        let offset = position.offset + layout.trailer_offset() - u64::from(payload_bytes);
+        (offset, vec![0; payload_bytes as usize + layout.trailer_bytes()])
+    }
+
+    /// Checks the bytes of [`Record::first_read`]. The error says what is damaged.
+    fn decode(
+        key: RecordKey,
+        segment: Arc<Segment>,
+        location: Location,
+        mut bytes: Vec<u8>,
+    ) -> Result<Record, &'static str> {
+        let payload_bytes = bytes.len() - location.layout.trailer_bytes();
+        let trailer = Trailer::decode(&bytes[payload_bytes..], location.layout.payload_length)
             .filter(|trailer| trailer.key == key && trailer.sequence == location.sequence)
-            .ok_or_else(|| damaged("its trailer is not whole"))?;
-        let whole = small.then(|| {
-            bytes.truncate(payload_bytes);
-            Bytes::from(bytes)
-        });
-        if let Some(payload) = &whole
-            && crc32c(payload) != trailer.sums.crcs[0]
-        {
-            return Err(damaged("its payload fails its checksum"));
+            .ok_or("its trailer is not whole")?;
+        bytes.truncate(payload_bytes);
+        let whole = (payload_bytes > 0).then(|| Bytes::from(bytes));
+        if whole.as_ref().is_some_and(|payload| crc32c(payload) != trailer.sums.crcs[0]) {
+            return Err("its payload fails its checksum");
         }
         Ok(Record { key, segment, location, sums: trailer.sums, whole })
     }

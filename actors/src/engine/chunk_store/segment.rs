@@ -66,11 +66,16 @@ impl Segments {
 
     /// Returns the existing segment file with this number, and opens it if necessary.
     pub fn get(&self, number: u32) -> io::Result<Arc<Segment>> {
-        if let Some(segment) = self.open.lock().touch(number) {
+        if let Some(segment) = self.get_open(number) {
             return Ok(segment);
         }
         let file = self.disk.open(&path(number), false)?;
         Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
+    }
+
+    /// Returns the segment file with this number if it is open. Does not block.
+    pub fn get_open(&self, number: u32) -> Option<Arc<Segment>> {
+        self.open.lock().touch(number)
     }
 
     /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is called.
@@ -82,7 +87,9 @@ impl Segments {
     /// Removes a segment file that contains nothing of value. After a power failure it can be there again.
     pub fn remove(&self, number: u32) -> io::Result<()> {
         self.disk.remove(&path(number))?;
-        self.open.lock().segments.remove(&number);
+        // Closing a removed file frees its space, which takes too long to hold the lock.
+        let closed = self.open.lock().segments.remove(&number);
+        drop(closed);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The store has two *lanes*, threads that run jobs one after the other. The *writes* lane writes payload into
 //! segments. The *flushes* lane makes the payload durable and adds it to the index. Locks are held only for memory
-//! access, except the lock of `tail`: code that holds it may wait for the disk, so only blocking code takes it.
+//! access, except the lock of `tail`: code that holds it may wait for the disk, so only blocking code waits for it.
 
 use super::damaged::DamagedRecords;
 use super::flush::Sealed;
@@ -24,7 +24,7 @@ use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_transport::world::{Lane, Scope};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -95,7 +95,7 @@ impl SharedStore {
             membership: Mutex::new(identity.membership),
             segment_bytes: settings.segment_bytes,
             segments: Segments::new(disk.clone()),
-            index,
+            index: index.with_cache(),
             damaged,
             totals: Mutex::new(totals),
             open_holes: Mutex::new(open_holes),
@@ -168,15 +168,35 @@ impl SharedStore {
     /// same content. `moves` is true if this record only moves to another place. Blocks the thread.
     pub fn reserve(
         self: &Arc<Self>,
-        mut claim: WriteClaim,
+        claim: WriteClaim,
         length: u32,
         present: Option<Location>,
         moves: bool,
         now: Instant,
     ) -> Result<ChunkWriter, StoreError> {
-        let (key, layout) = (claim.key(), Layout::of(length));
-        let mut tail = self.tail.lock();
+        let tail = self.tail.lock();
         self.space.refresh(now, &*self.disk, tail.unused_bytes());
+        self.reserve_in(tail, claim, length, present, moves)
+    }
+
+    /// Returns the tail if the claimed chunk is new and gets its region without access to the disk. Does not block.
+    pub fn ready_tail(&self, claim: &WriteClaim, length: u32, now: Instant) -> Option<MutexGuard<'_, Tail>> {
+        let is_new = self.index.get_cached(&claim.key()) == Some(None);
+        let has_room =
+            |tail: &MutexGuard<'_, Tail>| tail.has_room(self.segment_bytes, Layout::of(length).record_length);
+        self.tail.try_lock().filter(|tail| is_new && has_room(tail) && self.space.is_fresh(now))
+    }
+
+    /// Like [`SharedStore::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
+    pub fn reserve_in(
+        self: &Arc<Self>,
+        mut tail: MutexGuard<'_, Tail>,
+        mut claim: WriteClaim,
+        length: u32,
+        present: Option<Location>,
+        moves: bool,
+    ) -> Result<ChunkWriter, StoreError> {
+        let (key, layout) = (claim.key(), Layout::of(length));
         if !self.space.take(layout.record_length, moves) {
             return Err(StoreError::Full);
         }

@@ -42,17 +42,22 @@ impl Space {
         Space { reserve_bytes, reading: Mutex::default() }
     }
 
+    /// Returns true if [`Space::refresh`] would do nothing.
+    #[must_use]
+    pub fn is_fresh(&self, now: Instant) -> bool {
+        self.reading.lock().at.is_some_and(|at| now.saturating_duration_since(at) < FRESH_FOR)
+    }
+
     /// Queries the file system for its free space, at most once a second. `unused_bytes` is the space that the last
-    /// segment has allocated but does not use, and counts as free. Blocks the thread.
+    /// segment has allocated but does not use, and counts as free. The caller has locked the tail. Blocks the thread.
     pub fn refresh(&self, now: Instant, disk: &dyn Disk, unused_bytes: u64) {
-        let mut reading = self.reading.lock();
-        if reading.at.is_some_and(|at| now.saturating_duration_since(at) < FRESH_FOR) {
+        if self.is_fresh(now) {
             return;
         }
         match disk.space() {
             Ok(space) => {
                 let free = space.available_bytes.saturating_add(unused_bytes);
-                *reading = Reading { at: Some(now), capacity: space.capacity_bytes, free };
+                *self.reading.lock() = Reading { at: Some(now), capacity: space.capacity_bytes, free };
             }
             Err(error) => tracing::warn!(%error, "cannot determine the free space of the file system"),
         }

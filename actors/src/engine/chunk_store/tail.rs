@@ -54,6 +54,12 @@ impl Tail {
         self.current.as_ref().map_or(0, |current| current.allocated - current.end)
     }
 
+    /// Returns true if [`Tail::reserve`] would not access the disk.
+    #[must_use]
+    pub fn has_room(&self, segment_bytes: u64, length: u64) -> bool {
+        self.current.as_ref().is_some_and(|current| current.end + length <= current.allocated.min(segment_bytes))
+    }
+
     /// Reserves the next `length` bytes for a record. Begins a new segment if the last one would exceed
     /// `segment_bytes`. A record that is larger than that gets its own segment.
     pub fn reserve(

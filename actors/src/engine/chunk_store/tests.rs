@@ -7,13 +7,16 @@ mod power;
 mod sectors;
 
 use super::conformance::{self, Place, Wanted, chunk, content, get, put, try_open};
-use super::{StoreError, segment};
+use super::{BeginWrite, StoreError, segment};
+use crate::engine::disk::Disk;
 use crate::engine::disk::directory::DirectoryDisk;
 use crate::engine::key_value::KeyValueStores;
 use crate::engine::key_value::fjall::FjallStores;
 use dfs_core::id::Epoch;
 use dfs_transport::world::World;
+use futures_util::FutureExt;
 use machine::Machine;
+use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +67,37 @@ async fn a_store_on_a_machine_keeps_its_promises() {
         machine.place(&world)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_new_chunk_gets_its_region_without_another_thread() {
+    let world = World::production("test");
+    let store = conformance::open(Machine::new().place(&world)).await;
+    // Now and then a thread is needed, to query the free space.
+    for number in (0..200).step_by(2) {
+        put(&store, chunk(number), Epoch(1), &[1; 100]).await.unwrap();
+        assert!(matches!(store.begin_write(chunk(number), Epoch(1), 100).await, Ok(BeginWrite::Held(_))));
+        if let Some(begun) = store.begin_write(chunk(number + 1), Epoch(1), 100).now_or_never() {
+            return assert!(matches!(begun, Ok(BeginWrite::Write(_))));
+        }
+    }
+    panic!("each write has waited for a thread");
+}
+
+#[tokio::test]
+async fn a_new_small_chunk_is_read_without_another_thread_unless_it_is_damaged() {
+    let world = World::production("test");
+    let directory = tempfile::tempdir().unwrap();
+    let store = conformance::open(place_in(directory.path(), &Machine::new(), &world)).await;
+    put(&store, chunk(0), Epoch(1), &[1; 4000]).await.unwrap();
+    let file = DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0), false).unwrap();
+    // Some file systems cannot read without waiting.
+    if file.read_cached(0, &mut [0; 4096]) {
+        assert_eq!(get(&store, chunk(0), Epoch(1)).now_or_never(), Some(Ok(vec![1; 4000])));
+    }
+    file.write_at(2000, &[IoSlice::new(&[2])]).unwrap();
+    assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Damaged));
+    assert!(store.is_damaged(chunk(0), Epoch(1)));
 }
 
 #[tokio::test]

@@ -9,9 +9,9 @@
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, read_full};
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
-use rustix::io::Errno;
+use rustix::io::{Errno, ReadWriteFlags};
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -117,11 +117,15 @@ struct DirectoryFile {
     file: File,
     /// The same file for direct IO, from the first large write on. `None` if the file system does not support it.
     direct: OnceLock<Option<File>>,
+    /// True if reads update the access time, which may wait for the journal of the file system.
+    updates_access_time: bool,
 }
 
 impl DirectoryFile {
     fn new(file: File) -> DirectoryFile {
-        DirectoryFile { file, direct: OnceLock::new() }
+        // Only the owner of a file may set this flag.
+        let updates_access_time = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME).is_err();
+        DirectoryFile { file, direct: OnceLock::new(), updates_access_time }
     }
 
     fn direct(&self) -> Option<&File> {
@@ -140,6 +144,12 @@ impl DirectoryFile {
 impl DiskFile for DirectoryFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         read_full(offset, buffer, |offset, buffer| self.file.read_at(buffer, offset))
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let (length, buffers) = (buffer.len(), &mut [IoSliceMut::new(buffer)]);
+        !self.updates_access_time
+            && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT) == Ok(length)
     }
 
     fn write_at(&self, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {

@@ -83,6 +83,12 @@ impl DiskFile for MeteredFile {
         Ok(count)
     }
 
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let is_read = self.file.read_cached(offset, buffer);
+        self.meter.read_bytes.fetch_add(if is_read { buffer.len() as u64 } else { 0 }, Ordering::Relaxed);
+        is_read
+    }
+
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()> {
         self.meter.writes.time(|| self.file.write_at(offset, pieces))?;
         let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();

@@ -14,7 +14,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum memory for the cached values of one store, in bytes.
-const CACHE_BYTES: u64 = 1024 * 1024;
+const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 /// Memory that an entry needs apart from its key and its value, in bytes.
 const ENTRY_BYTES: u64 = 128;
 
@@ -37,6 +37,13 @@ struct ValueCache {
     begun: u64,
     /// The number of the last commit that has ended.
     ended: u64,
+}
+
+impl ValueCache {
+    /// Returns the cached value of `key`, unless it has changed after `commit`.
+    fn get(&self, key: &[u8], commit: u64) -> Option<Option<Vec<u8>>> {
+        self.values.get(key).filter(|cached| cached.since <= commit).map(|cached| cached.value.clone())
+    }
 }
 
 struct CachedValue {
@@ -69,8 +76,8 @@ fn get(
     commit: u64,
     key: &[u8],
 ) -> Result<Option<Vec<u8>>, KeyValueError> {
-    if let Some(cached) = cache.lock().values.get(key).filter(|cached| cached.since <= commit) {
-        return Ok(cached.value.clone());
+    if let Some(value) = cache.lock().get(key, commit) {
+        return Ok(value);
     }
     let value = view.get(key)?;
     let mut cache = cache.lock();
@@ -133,6 +140,10 @@ impl KeyValue for CachedStore {
 impl KeyValueView for CachedSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
         get(&self.cache, &*self.view, self.commit, key)
+    }
+
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        self.cache.lock().get(key, self.commit)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {

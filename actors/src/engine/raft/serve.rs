@@ -38,8 +38,8 @@ impl RaftHandle {
     /// Serves one request of [`Service::Raft`](dfs_core::wire::Service::Raft) from another metadata node. Call this in
     /// a separate task, because a stream of log entries lasts as long as its leader leads.
     pub async fn serve(&self, inbound: InboundRequest) {
-        // openraft spawns tasks in the scope of the current task.
-        self.engine().scope.clone().enter(self.serve_inside(inbound)).await;
+        // openraft spawns tasks in the scope of the current task. Without the box, the future would be twice as large.
+        self.engine().scope.clone().enter(Box::pin(self.serve_inside(inbound))).await;
     }
 
     async fn serve_inside(&self, inbound: InboundRequest) {

@@ -88,6 +88,8 @@ struct Shared {
     stores: Arc<dyn KeyValueStores>,
     /// The current store of the state, or `None` after the shutdown of the engine.
     state: Mutex<Option<Arc<StateStore>>>,
+    /// What readers see of the state. It changes together with `summary`.
+    view: Mutex<StateView>,
     /// Stores that a snapshot has replaced, but that are still being read.
     retired: Mutex<Vec<Arc<StateStore>>>,
     snapshot: Mutex<Option<CurrentSnapshot>>,
@@ -126,7 +128,14 @@ fn snapshot_is_due(log_bytes: u64, snapshot_bytes: u64) -> bool {
 impl StateMachine {
     /// Returns a snapshot of the current metadata state.
     pub(super) fn view(&self) -> StateView {
-        StateView::new(self.0.state.lock().clone(), self.storage_nodes())
+        self.0.view.lock().clone()
+    }
+
+    /// Shows the present content of the store to readers. `summary` must describe it.
+    fn publish(&self, summary: StateSummary) {
+        let mut view = self.0.view.lock();
+        *view = StateView::new(self.0.state.lock().clone(), summary.storage_nodes.clone());
+        self.0.summary.send_replace(summary);
     }
 
     /// Returns the registered storage nodes.
@@ -164,7 +173,9 @@ impl StateMachine {
     /// returned reference shows.
     pub(super) fn close(&self) -> Weak<StateStore> {
         self.0.retired.lock().clear();
-        self.0.state.lock().take().map_or_else(Weak::new, |state| Arc::downgrade(&state))
+        let state = self.0.state.lock().take();
+        *self.0.view.lock() = StateView::new(None, self.storage_nodes());
+        state.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }
 
     fn current(&self) -> io::Result<Arc<StateStore>> {
@@ -181,14 +192,11 @@ impl StateMachine {
         let state = self.current()?;
         let before = self.0.summary.borrow().clone();
         let mut checkpoints = self.0.checkpoints.lock().clone();
-        let machine = self.clone();
         let applying = self.0.lane.run(move || {
             let (answers, summary) = apply(&*state.store, &entries, &before, &mut checkpoints)?;
-            // Readers combine the summary with the state, so both change together.
-            machine.0.summary.send_replace(summary);
-            Ok((answers, checkpoints))
+            Ok((answers, summary, checkpoints))
         });
-        let (answers, checkpoints) = applying.await?.map_err(|error| {
+        let (answers, summary, checkpoints) = applying.await?.map_err(|error| {
             tracing::error!(%error, "cannot apply a log entry; this node must stop");
             self.failed(match &error {
                 ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
@@ -197,6 +205,7 @@ impl StateMachine {
             io::Error::other(error)
         })?;
         *self.0.checkpoints.lock() = checkpoints;
+        self.publish(summary);
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);

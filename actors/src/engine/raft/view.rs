@@ -45,6 +45,11 @@ impl StateView {
         Ok(inspect::applied(self.view()?)?.map_or(0, |last| last.index))
     }
 
+    /// Returns a reader of this snapshot that does not block. It fails if a record is not in memory, and for all scans.
+    pub(super) fn cached(&self) -> impl StateReader {
+        CachedView(self)
+    }
+
     fn view(&self) -> Result<&dyn KeyValueView, KeyValueError> {
         let snapshot = self.snapshot.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         Ok(&*snapshot.view)
@@ -65,6 +70,22 @@ impl StateReader for StateView {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
         Ok(self.view()?.scan(start, end, limit)?)
     }
+}
+
+struct CachedView<'v>(&'v StateView);
+
+impl StateReader for CachedView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.0.view()?.get_cached(key).ok_or_else(not_cached)
+    }
+
+    fn scan(&self, _: Bound<&[u8]>, _: Bound<&[u8]>, _: usize) -> Result<Pairs, StateError> {
+        Err(not_cached())
+    }
+}
+
+fn not_cached() -> StateError {
+    KeyValueError::Io(io::ErrorKind::WouldBlock.into()).into()
 }
 
 /// Reads the metadata state directly from a key-value store. Nobody may write to the store meanwhile.

@@ -11,14 +11,15 @@ use super::{RaftHandle, StateView, not_leader};
 use crate::engine::raft::types::MemberId;
 use crate::engine::raft::wire::ShowTerm;
 use dfs_core::id::Role;
-use dfs_core::meta::{MetadataError, StateError};
+use dfs_core::meta::{MetadataError, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_transport::peers::{ConnectionClass, Destination};
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::raft::linearizable_read::LinearizerOption;
+use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,8 +28,10 @@ use tokio::time::{Instant, timeout};
 
 /// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
 const READ_WAIT: Duration = Duration::from_secs(1);
-/// Time after which all members are asked, if those that were asked first have not answered.
+/// All members are asked if those that were asked first take this much longer than twice their usual time.
 const FEW_WAIT: Duration = Duration::from_millis(2);
+/// Limit of the usual time, so that reads without a quorum do not fail later and later.
+const USUAL_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the term in which this node was confirmed as the leader.
 pub(super) type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
@@ -40,6 +43,8 @@ pub(super) struct Confirmations {
     term: AtomicU64,
     /// Selects the members that are asked first. It grows whenever they were too slow.
     turn: AtomicUsize,
+    /// How long the members that were asked first took last time, up to [`USUAL_MAX`].
+    usual: Mutex<Duration>,
 }
 
 impl RaftHandle {
@@ -72,8 +77,11 @@ impl RaftHandle {
 
     async fn confirm_leadership(&self) -> Result<u64, Refusal> {
         let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
+        let (begun, usual) = (Instant::now(), &self.0.confirmations.usual);
+        let wait = FEW_WAIT + *usual.lock() * 2;
         let mut few = pin!(self.ask_few(term));
-        let early = timeout(FEW_WAIT, &mut few).await;
+        let early = timeout(wait, &mut few).await;
+        *usual.lock() = begun.elapsed().min(USUAL_MAX);
         if early == Ok(true) {
             return Ok(term);
         }
@@ -137,20 +145,41 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        let term = match self.settled_term() {
-            Some(term) => term,
-            None => self.confirmed_term().await?,
+        self.confirm(self.read_local(read)).await
+    }
+
+    /// Like [`RaftHandle::read`], for a few records. If they are all in memory, no other thread is needed.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::read`].
+    pub async fn look_up<T, E>(
+        &self,
+        read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, Refusal>
+    where
+        T: Send + 'static,
+        E: Into<MetadataError> + Send + 'static,
+    {
+        self.confirm(async move {
+            let cached = read(&self.view().cached()).map_err(Into::into);
+            match cached {
+                Err(MetadataError::State(_)) => self.read_local(move |view| read(view)).await,
+                result => result.map_err(refusal_of),
+            }
+        })
+        .await
+    }
+
+    /// Runs `reading` while a majority confirms this leader. `reading` must take its view only when it is polled.
+    async fn confirm<T>(&self, reading: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+        let Some(term) = self.settled_term() else {
+            self.confirmed_term().await?;
+            return reading.await;
         };
-        let confirming = async {
-            // Another leader may have acknowledged writes between two terms of this one.
-            if self.confirmed_term().await? == term { Ok(()) } else { Err(Refusal::Unavailable) }
-        };
-        let reading = self.read_local(|view| Ok::<_, StateError>((view.applied()?, read(view))));
-        // A refusal of `read` depends on the state too, so it also waits for the confirmation.
-        let ((), (applied, result)) = tokio::try_join!(biased; confirming, reading)?;
-        // The summary changes just after the store. Later reads of it must not miss what this read has seen.
-        let _ = self.0.machine.summary().wait_for(|summary| summary.applied.unwrap_or(0) >= applied).await;
-        result.map_err(|error| refusal_of(error.into()))
+        // A refusal of `reading` depends on the state too, so it also waits for the confirmation.
+        let (confirmed, result) = tokio::try_join!(biased; self.confirmed_term(), reading.map(Ok))?;
+        // Another leader may have acknowledged writes between two terms of this one.
+        if confirmed == term { result } else { Err(Refusal::Unavailable) }
     }
 
     /// Reads the state of this metadata node, which may be older than the leader's.

@@ -25,7 +25,7 @@ const PIPELINE_DEPTH: usize = 64;
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time to send a request, and also to wait for its response.
 const STEP_WAIT: Duration = Duration::from_secs(5);
-/// How long a request without entries waits to share a packet with the next one. It tells what is committed, which no client
+/// How long a request without entries waits to share a packet with the next one. It reports what is committed, which no client
 /// waits for.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
 /// While requests follow each other, the other node learns only this often what is committed. So it applies large batches.
@@ -75,7 +75,7 @@ where
     let mut requests = pin!(requests.peekable());
     let mut told = (None, Instant::now());
     while let Some(mut request) = requests.next().await {
-        // Entries are followed by a request or a heartbeat that tells that they are committed.
+        // Entries are followed by a request or a heartbeat that reports that they are committed.
         let is_followed =
             !request.entries.is_empty() || matches!(timeout(COMMIT_WAIT, requests.as_mut().peek()).await, Ok(Some(_)));
         if is_followed && told.1.elapsed() < COMMIT_INTERVAL {

@@ -5,7 +5,7 @@ use crate::engine::disk::Disk;
 use crate::engine::key_value::{KeyValueError, KeyValueStores};
 use crate::engine::raft::codec::CodecError;
 use crate::engine::raft::snapshot::{SnapshotFile, SnapshotWriter};
-use crate::engine::raft::{DIRECTORY, open_directory};
+use crate::engine::raft::{DIRECTORY, StateView, open_directory};
 use dfs_core::checksum::crc32c;
 use dfs_transport::world::Scope;
 use parking_lot::Mutex;
@@ -69,12 +69,14 @@ impl StateMachine {
             }
             let snapshot = current_snapshot(&*disk)?;
             let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
+            let state = Some(Arc::new(state));
             Ok(StateMachine(Arc::new(Shared {
                 scope,
                 lane: own_lane,
                 disk,
                 stores,
-                state: Mutex::new(Some(Arc::new(state))),
+                view: Mutex::new(StateView::new(state.clone(), summary.storage_nodes.clone())),
+                state: Mutex::new(state),
                 retired: Mutex::default(),
                 snapshot: Mutex::new(snapshot),
                 checkpoints: Mutex::default(),
@@ -106,10 +108,8 @@ impl StateMachine {
         let (store, summary) = store::fill(&*self.0.stores, &name, Some(&file))?;
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
-        let mut state = self.0.state.lock();
-        *state = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
-        self.0.summary.send_replace(summary);
-        drop(state);
+        *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
+        self.publish(summary);
         // The digests of skipped entries are unknown.
         self.0.checkpoints.lock().clear();
         self.keep_snapshot(&path, CurrentSnapshot { position, file })?;

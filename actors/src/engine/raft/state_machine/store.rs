@@ -236,6 +236,10 @@ impl<V: KeyValueView + ?Sized> KeyValueView for Watched<V> {
         self.failures.check(self.inner.get(key))
     }
 
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        self.inner.get_cached(key)
+    }
+
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
         self.failures.check(self.inner.scan(start, end, limit))
     }

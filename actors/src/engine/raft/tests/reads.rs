@@ -20,7 +20,7 @@ async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
     .await
 }
 
-/// Stands in for a member. It only tells its term, so the leader cannot learn that from another answer.
+/// Stands in for a member. It only reports its term, so the leader cannot learn that from another answer.
 struct Voter(World, Arc<AtomicU64>);
 
 impl Dispatch for Voter {
@@ -51,7 +51,10 @@ async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
         }
     })
     .await;
+    let time = async || within(leader.look_up(|view| meta::time(view))).await;
+    time().await.unwrap();
     theirs.store(term + 1, Ordering::SeqCst);
+    assert_eq!(time().await, Err(Refusal::Unavailable));
     assert_eq!(within(leader.read_index()).await, Err(Refusal::Unavailable));
 }
 
@@ -68,7 +71,22 @@ async fn reads_go_on_without_either_follower() {
 }
 
 #[tokio::test]
-async fn a_node_tells_its_term_only_for_its_present_log() {
+async fn records_in_memory_are_looked_up_without_another_thread() {
+    let cluster = Cluster::start(1).await;
+    let (leader, _) = settled(&cluster).await;
+    let here = std::thread::current().id();
+    let is_here = move || std::thread::current().id() == here;
+    let find =
+        async || leader.look_up(move |view| meta::node(view, NodeId(7)).map(|it| (it.is_some(), is_here()))).await;
+    assert_eq!(find().await, Ok((false, false)));
+    cluster.write(register(7)).await;
+    assert_eq!(find().await, Ok((true, true)));
+    let all = leader.look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_here())));
+    assert_eq!(all.await, Ok((1, false)));
+}
+
+#[tokio::test]
+async fn a_node_reports_its_term_only_for_its_present_log() {
     let cluster = Cluster::start(1).await;
     let (leader, _) = settled(&cluster).await;
     let world = World::production("other");

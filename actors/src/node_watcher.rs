@@ -371,7 +371,7 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
             }
             _ => {
                 // This read waits until the new leader has applied everything that earlier leaders committed.
-                if let Ok(Some((_, settings))) = raft.read(|view| meta::cluster(view)).await {
+                if let Ok(Some((_, settings))) = raft.look_up(|view| meta::cluster(view)).await {
                     tracing::info!(term, "this node is the metadata leader");
                     leads = Some((term, settings.clone()));
                     let _ = me.send_message(WatcherMessage::BecameLeader(settings));

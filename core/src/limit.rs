@@ -262,6 +262,10 @@ pub const METADATA_REQUESTS_MAX: usize = 1024;
 /// Maximum number of requests that a metadata node serves at once for one client. Other requests are refused as
 /// overloaded.
 pub const METADATA_REQUESTS_PER_CLIENT_MAX: usize = 256;
+/// Maximum number of threads for blocking jobs of a metadata node. Each keeps memory of its own.
+pub const METADATA_THREADS_MAX: usize = 16;
+/// Maximum number of those threads that run reads of many records. Raft and heartbeats need the others.
+pub const METADATA_SCANS_MAX: usize = METADATA_THREADS_MAX - 4;
 
 /// Waits between attempts to reach a node that failed: 50 ms at first, 1 s at most.
 pub const PEER_BACKOFF: Backoff = Backoff::new(50, 1_000);

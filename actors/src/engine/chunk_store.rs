@@ -291,14 +291,22 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
     pub async fn read(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
+        match ChunkReader::open_cached(&self.shared, RecordKey { chunk, epoch }) {
+            Some(reader) if !self.shared.closed.load(Ordering::Acquire) => Ok(reader),
+            _ => self.read_cold(chunk, epoch).await,
+        }
+    }
+
+    /// Like [`ChunkStore::read`], for a chunk that is probably not in memory. Always uses a worker thread.
+    ///
+    /// # Errors
+    /// Those of [`ChunkStore::read`].
+    pub async fn read_cold(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
-        let (shared, key) = (self.shared.clone(), RecordKey { chunk, epoch });
-        match ChunkReader::open_cached(&shared, key) {
-            Some(reader) => Ok(reader),
-            None => scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, key)).await,
-        }
+        let shared = self.shared.clone();
+        scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, RecordKey { chunk, epoch })).await
     }
 
     /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those

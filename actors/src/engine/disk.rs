@@ -48,8 +48,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Fills `buffer` with the bytes at `offset`, and returns how many were read. There are fewer than `buffer.len()`
     /// only at the end of the file. Implementations retry short reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Fills `buffer` with the bytes at `offset` if the operating system has them in memory. Returns false otherwise. Does not
-    /// block.
+    /// Fills `buffer` with the bytes at `offset` if the operating system has them in memory. Otherwise returns false, without
+    /// waiting for the bytes. Linux then begins to read them, which can wait for a busy disk, so use this only for recent data.
     fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }

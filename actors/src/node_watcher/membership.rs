@@ -71,7 +71,7 @@ impl WatcherArguments {
         }
         let alive = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
         if alive.is_empty() {
-            let drops = self.raft.read(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
+            let drops = self.raft.look_up(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
         self.raft.write(UncountCopies { node, incarnation, records, alive }).await
@@ -84,7 +84,7 @@ impl WatcherArguments {
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<Registered, Refusal> {
         let request: Register = inbound.decode()?;
-        let (cluster, settings) = self.raft.read(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
+        let (cluster, settings) = self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
         if request.cluster.is_some_and(|claimed| claimed.id != cluster.id) {
             tracing::warn!(%node, "refused a storage node of another cluster; its data is kept");
             return Err(Refusal::WrongCluster);

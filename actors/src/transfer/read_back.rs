@@ -86,7 +86,7 @@ pub async fn read_from_disk(
 
 /// Reads a whole chunk, checks it against the checksums that are stored with it, and returns its checksum.
 async fn read_whole(node: &StorageNode, key: RecordKey) -> Result<Digest, Refusal> {
-    let reader = node.store.read(key.chunk, key.epoch).await?;
+    let reader = node.store.read_cold(key.chunk, key.epoch).await?;
     let mut hasher = ChunkHasher::new();
     while hasher.length() < reader.sums().length {
         hasher.update(&reader.read(hasher.length(), u32::MAX).await?);

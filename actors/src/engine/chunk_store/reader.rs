@@ -58,9 +58,9 @@ impl ChunkReader {
         Ok(ChunkReader::new(shared, record))
     }
 
-    /// Opens the record with this key if all that is needed is in memory and intact. Does not block.
+    /// Opens the record with this key if it is small, in memory and intact. Does not wait for the disk.
     pub(super) fn open_cached(shared: &Arc<SharedStore>, key: RecordKey) -> Option<ChunkReader> {
-        let location = shared.index.get_cached(&key)??;
+        let location = shared.index.get_cached(&key)?.filter(|found| found.layout.payload_length <= SMALL_BYTES_MAX)?;
         let segment = shared.segments.get_open(location.position.segment)?;
         let (offset, mut bytes) = Record::first_read(&location);
         segment.file.read_cached(offset, &mut bytes).then_some(())?;

@@ -16,6 +16,7 @@ use super::types::{MemberId, TypeConfig};
 use super::{LEASE_MS, RaftFailure, StateView};
 use crate::engine::batcher::{BatchWaits, Batcher};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
+use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::meta::{Entry, Initialise, LogCommand, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
@@ -35,7 +36,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 /// Time without an acknowledgement from a quorum after which a leader refuses writes. Another leader has probably been
@@ -71,6 +72,8 @@ pub(super) struct RunningEngine {
     proposals: Batcher<(Entry, WriteEnd)>,
     reads: Batcher<WaitingRead>,
     confirmations: Confirmations,
+    /// Permits for reads that may take long.
+    scans: Arc<Semaphore>,
     states: watch::Receiver<RaftState>,
     _tasks: [OwnedTask<()>; 2],
 }
@@ -153,6 +156,7 @@ impl RunningEngine {
             log,
             writes: PendingWrites::default(),
             confirmations: Confirmations::default(),
+            scans: Arc::new(Semaphore::new(METADATA_SCANS_MAX)),
             states,
             _tasks: tasks,
         }))

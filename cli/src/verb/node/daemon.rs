@@ -9,6 +9,7 @@ use crate::logging::Repeats;
 use crate::runtime::{THREADS_MAX, block_on_with};
 use dfs_client::{Identity, World};
 use dfs_core::id::Role;
+use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
@@ -24,9 +25,6 @@ const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 
 /// How often a node reads its certificate again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Maximum number of threads for blocking jobs of a metadata node. Each keeps memory of its own, and its jobs are mostly short.
-const METADATA_THREADS_MAX: usize = 16;
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {

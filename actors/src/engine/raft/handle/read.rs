@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout};
 const READ_WAIT: Duration = Duration::from_secs(1);
 /// All members are asked if those that were asked first take this much longer than twice their usual time.
 const FEW_WAIT: Duration = Duration::from_millis(2);
-/// Limit of the usual time, so that reads without a quorum do not fail later and later.
+/// Limit of the usual time, so that one pause does not delay the next round much.
 const USUAL_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the term in which this node was confirmed as the leader.
@@ -43,7 +43,7 @@ pub(super) struct Confirmations {
     term: AtomicU64,
     /// Selects the members that are asked first. It grows whenever they were too slow.
     turn: AtomicUsize,
-    /// How long the members that were asked first took last time, up to [`USUAL_MAX`].
+    /// How long the members that were asked first took last time, up to [`USUAL_MAX`]. Zero if they did not confirm.
     usual: Mutex<Duration>,
 }
 
@@ -78,21 +78,21 @@ impl RaftHandle {
     async fn confirm_leadership(&self) -> Result<u64, Refusal> {
         let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
         let (begun, usual) = (Instant::now(), &self.0.confirmations.usual);
-        let wait = FEW_WAIT + *usual.lock() * 2;
+        let wait = FEW_WAIT + std::mem::take(&mut *usual.lock()) * 2;
         let mut few = pin!(self.ask_few(term));
         let early = timeout(wait, &mut few).await;
-        *usual.lock() = begun.elapsed().min(USUAL_MAX);
-        if early == Ok(true) {
-            return Ok(term);
-        }
-        tokio::select! {
-            biased;
-            true = few, if early.is_err() => Ok(term),
-            result = Box::pin(self.ask_all()) => {
-                self.0.confirmations.turn.fetch_add(1, Ordering::Relaxed);
-                result
+        if early != Ok(true) {
+            tokio::select! {
+                biased;
+                true = few, if early.is_err() => {}
+                result = Box::pin(self.ask_all()) => {
+                    self.0.confirmations.turn.fetch_add(1, Ordering::Relaxed);
+                    return result;
+                }
             }
         }
+        *usual.lock() = begun.elapsed().min(USUAL_MAX);
+        Ok(term)
     }
 
     /// Returns true if this node and some other members, which are a majority together, have not voted after `term`. Other
@@ -136,7 +136,8 @@ impl RaftHandle {
         }
     }
 
-    /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call.
+    /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
+    /// [`METADATA_SCANS_MAX`](dfs_core::limit::METADATA_SCANS_MAX) such reads run at once.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read_index`] and [`RaftHandle::read_local`].
@@ -145,7 +146,15 @@ impl RaftHandle {
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        self.confirm(self.read_local(read)).await
+        self.confirm(async {
+            let permit = self.0.scans.clone().acquire_owned().await;
+            self.read_local(move |view| {
+                let _permit = permit;
+                read(view)
+            })
+            .await
+        })
+        .await
     }
 
     /// Like [`RaftHandle::read`], for a few records. If they are all in memory, no other thread is needed.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::engine::raft::types::MemberId;
 use crate::engine::raft::wire::ShowTerm;
+use dfs_core::limit::METADATA_SCANS_MAX;
 use std::sync::atomic::AtomicU64;
 
 /// Returns the leader after its first read, and the other nodes.
@@ -83,6 +84,30 @@ async fn records_in_memory_are_looked_up_without_another_thread() {
     assert_eq!(find().await, Ok((true, true)));
     let all = leader.look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_here())));
     assert_eq!(all.await, Ok((1, false)));
+}
+
+#[tokio::test]
+async fn slow_scans_leave_threads_for_other_reads() {
+    let cluster = Cluster::start(1).await;
+    let (leader, _) = settled(&cluster).await;
+    let (begun, (release, held)) = (Arc::new(AtomicU64::new(0)), std::sync::mpsc::channel::<()>());
+    let held = Arc::new(parking_lot::Mutex::new(held));
+    let scans = (0..3 * METADATA_SCANS_MAX).map(|_| {
+        let (begun, held) = (begun.clone(), held.clone());
+        leader.read(move |view| {
+            begun.fetch_add(1, Ordering::SeqCst);
+            let _ = held.lock().recv();
+            meta::all_nodes(view)
+        })
+    });
+    let meanwhile = async {
+        wait_until("scans run", || begun.load(Ordering::SeqCst) >= METADATA_SCANS_MAX as u64).await;
+        assert_eq!(within(leader.look_up(|view| meta::node(view, NodeId(7)))).await, Ok(None));
+        assert_eq!(begun.load(Ordering::SeqCst), METADATA_SCANS_MAX as u64);
+        drop(release);
+    };
+    let (results, ()) = tokio::join!(futures_util::future::join_all(scans), meanwhile);
+    assert!(results.iter().all(Result::is_ok));
 }
 
 #[tokio::test]

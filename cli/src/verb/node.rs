@@ -8,6 +8,7 @@ use crate::certificate;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::logging;
+use crate::runtime;
 use clap::Args;
 use daemon::Initialisation;
 pub use daemon::unusable;
@@ -78,6 +79,9 @@ impl NodeArgs {
         };
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
+        }
+        if self.role == Role::Metadata {
+            runtime::avoid_huge_pages();
         }
         certificate::refuse_exposed_key(&settings.key)?;
         let repeats = logging::start(&settings)?;

@@ -10,11 +10,12 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire;
 use quinn::{VarInt, WriteError};
 use serde::Serialize;
-use std::future::{Future, pending};
+use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 /// The QUIC error code that the peer receives if a stream is dropped before its end.
 const RESET: VarInt = VarInt::from_u32(1);
@@ -96,7 +97,7 @@ impl SendHalf {
     }
 
     /// Waits for `work`, and meanwhile sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive. The work
-    /// continues if the peer disconnects.
+    /// continues if the peer disconnects. A keep-alive that has begun is sent completely before this returns.
     pub async fn send_while<T>(&mut self, message: &impl Serialize, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::Message, wire::encode(message), work).await
     }
@@ -108,18 +109,23 @@ impl SendHalf {
     }
 
     async fn repeat_while<T>(&mut self, kind: FrameKind, content: Vec<u8>, work: impl Future<Output = T>) -> T {
-        let keep_alives = async {
-            loop {
-                sleep(Duration::from_millis(STILL_WORKING_INTERVAL_MS)).await;
-                if self.send_frame(kind, &content).await.is_err() {
-                    return pending::<T>().await;
+        let mut work = pin!(work);
+        loop {
+            if let Ok(done) = timeout(Duration::from_millis(STILL_WORKING_INTERVAL_MS), &mut work).await {
+                return done;
+            }
+            let mut sending = pin!(self.send_frame(kind, &content));
+            tokio::select! {
+                biased;
+                sent = &mut sending => if sent.is_err() {
+                    return work.await;
+                },
+                done = &mut work => {
+                    // The keep-alive waits for flow control. If it were cancelled, no reply could follow it.
+                    let _ = sending.await;
+                    return done;
                 }
             }
-        };
-        tokio::select! {
-            biased;
-            done = work => done,
-            never = keep_alives => never,
         }
     }
 

@@ -317,6 +317,41 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
 }
 
 #[tokio::test]
+async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_flow_control() {
+    let fixture = Fixture::new();
+    let (events, mut happened) = mpsc::unbounded_channel();
+    let (peers, to) = pair(&fixture, move |request, mut exchange| {
+        let events = events.clone();
+        async move {
+            if request.0.is_empty() {
+                let _ = exchange.send_payload(vec![0; 32 * MIB as usize].into()).await;
+                return;
+            }
+            let work = async {
+                sleep(Duration::from_millis(400)).await;
+                events.send(()).unwrap();
+            };
+            exchange.keep_alive_while(work).await;
+            let _ = exchange.reply(&request).await;
+        }
+    });
+    // Together, these unread streams use up the window of the connection.
+    let mut unread = Vec::new();
+    for _ in 0..8 {
+        unread.push(peers.open(&to, ConnectionClass::Bulk, &Echo(Vec::new()), within(60)).await.unwrap());
+    }
+    let mut exchanges = Vec::new();
+    for _ in 0..3 {
+        exchanges.push(peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap());
+        happened.recv().await.unwrap();
+    }
+    drop(unread);
+    for mut exchange in exchanges {
+        assert_eq!(exchange.receive_message::<Echo>().await, Ok(request()));
+    }
+}
+
+#[tokio::test]
 async fn a_forwarded_reply_arrives_like_a_direct_one() {
     let fixture = Fixture::new();
     let leader = fixture.server(1, |request, mut exchange| async move {

@@ -162,7 +162,7 @@ impl NamespaceArguments {
             ListNodes::METHOD => respond(inbound, |request, deadline| self.nodes(request, deadline)).await,
             ClusterStatus::METHOD => respond(inbound, |ClusterStatus {}, deadline| self.overview(deadline)).await,
             NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
-            ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.read(|view| meta::time(view))).await,
+            ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
             ChangeSettings::METHOD => respond(inbound, |request, _| self.change_settings(request, client)).await,
             SetNodeMode::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,

@@ -66,7 +66,7 @@ pub fn run_with_client<T>(
 }
 
 /// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process
-/// with many threads would need much more memory.
+/// with many threads or large caches would need much more memory.
 pub fn avoid_huge_pages() {
     // If the kernel refuses, the process just needs more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

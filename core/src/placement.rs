@@ -75,7 +75,7 @@ pub fn choose(
     Ok(chosen.iter().map(|candidate| candidate.node).collect())
 }
 
-/// Moves the node to the front of `chosen` that should be the primary of a small chunk at the time `now`.
+/// Sorts `chosen` so that its first node is the primary for a small chunk at the time `now`.
 ///
 /// Small chunks that are written at about the same time thus have the same primary wherever they can, and share packets and
 /// fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous hashing; Thaler and Ravishankar 1998). Nodes that are slow

@@ -279,10 +279,10 @@ impl ChunkStore {
         let key = RecordKey { chunk, epoch };
         let claim = self.shared.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
         let (shared, now) = (self.shared.clone(), Instant::now());
-        if let Some(tail) = shared.ready_tail(&claim, length, now) {
-            return shared.reserve_in(tail, claim, length, None, false).map(BeginWrite::Write);
+        match shared.try_begin(claim, length, now) {
+            Ok(writer) => writer.map(BeginWrite::Write),
+            Err(claim) => scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now)).await,
         }
-        scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now)).await
     }
 
     /// Opens a chunk for reading. `epoch` must be the one in which the chunk was written; each new assignment of
@@ -292,8 +292,8 @@ impl ChunkStore {
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
     pub async fn read(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
         match ChunkReader::open_cached(&self.shared, RecordKey { chunk, epoch }) {
-            Some(reader) if !self.shared.closed.load(Ordering::Acquire) => Ok(reader),
-            _ => self.read_cold(chunk, epoch).await,
+            Some(reader) => Ok(reader),
+            None => self.read_cold(chunk, epoch).await,
         }
     }
 

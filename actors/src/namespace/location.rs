@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 impl NamespaceArguments {
     /// Returns the storage nodes with the chunks of a file, and tokens with which `client` can read them.
     pub(super) async fn locate(&self, request: LocateGroups, client: &str) -> Result<GroupPage, Refusal> {
-        let groups = self.raft.read(move |view| meta::locate(view, &request)).await?;
+        let groups = self.raft.look_up(move |view| meta::locate(view, &request)).await?;
         self.with_tokens(groups, client)
     }
 

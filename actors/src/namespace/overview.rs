@@ -96,7 +96,7 @@ impl NamespaceArguments {
     }
 
     pub(super) async fn settings(&self) -> Result<ClusterSettings, Refusal> {
-        self.raft.read(|view| meta::cluster(view)).await?.map(|(_, settings)| settings).ok_or(Refusal::Unavailable)
+        self.raft.look_up(|view| meta::cluster(view)).await?.map(|(_, settings)| settings).ok_or(Refusal::Unavailable)
     }
 
     /// Returns a summary of the cluster's health, size and repair. Only the leader can create the summary.

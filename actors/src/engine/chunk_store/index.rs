@@ -136,7 +136,8 @@ impl ChunkIndex {
     /// Keeps the newest records in memory from now on. Without a readable end of the index, it keeps none.
     #[must_use]
     pub fn with_cache(self) -> ChunkIndex {
-        ChunkIndex { newest: self.last().ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
+        let last = self.last().inspect_err(|error| tracing::warn!(%error, "cannot read the end of the chunk index"));
+        ChunkIndex { newest: last.ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
     }
 
     /// Returns what [`ChunkIndex::get`] would, or `None` if that may need the disk. The result may be outdated while the record
@@ -337,6 +338,7 @@ impl ChunkIndex {
     /// Deletes the whole index. The checkpoint is deleted first, so that a crash does not leave a partial index that
     /// looks complete.
     pub fn clear(&self) -> Result<(), KeyValueError> {
+        assert!(self.newest.is_none(), "only recovery clears the index");
         for page in key_value::pages(&*self.pairs, Bound::Unbounded, Bound::Unbounded) {
             let mut batch = Batch::new();
             page?.into_iter().for_each(|(key, _)| batch.delete(key));

@@ -60,6 +60,9 @@ impl ChunkReader {
 
     /// Opens the record with this key if it is small, in memory and intact. Does not wait for the disk.
     pub(super) fn open_cached(shared: &Arc<SharedStore>, key: RecordKey) -> Option<ChunkReader> {
+        if shared.closed.load(Ordering::Acquire) {
+            return None;
+        }
         let location = shared.index.get_cached(&key)?.filter(|found| found.layout.payload_length <= SMALL_BYTES_MAX)?;
         let segment = shared.segments.get_open(location.position.segment)?;
         let (offset, mut bytes) = Record::first_read(&location);

@@ -179,16 +179,25 @@ impl SharedStore {
         self.reserve_in(tail, claim, length, present, moves)
     }
 
-    /// Returns the tail if the claimed chunk is new and gets its region without access to the disk. Does not block.
-    pub fn ready_tail(&self, claim: &WriteClaim, length: u32, now: Instant) -> Option<MutexGuard<'_, Tail>> {
-        let is_new = self.index.get_cached(&claim.key()) == Some(None);
-        let has_room =
-            |tail: &MutexGuard<'_, Tail>| tail.has_room(self.segment_bytes, Layout::of(length).record_length);
-        self.tail.try_lock().filter(|tail| is_new && has_room(tail) && self.space.is_fresh(now))
+    /// Like [`SharedStore::begin`], but does not block. Gives the claim back unless the chunk is new and gets its region without
+    /// access to the disk.
+    pub fn try_begin(
+        self: &Arc<Self>,
+        claim: WriteClaim,
+        length: u32,
+        now: Instant,
+    ) -> Result<Result<ChunkWriter, StoreError>, WriteClaim> {
+        let is_ready = self.index.get_cached(&claim.key()) == Some(None) && self.space.is_fresh(now);
+        match self.tail.try_lock() {
+            Some(tail) if is_ready && tail.has_room(self.segment_bytes, Layout::of(length).record_length) => {
+                Ok(self.reserve_in(tail, claim, length, None, false))
+            }
+            _ => Err(claim),
+        }
     }
 
     /// Like [`SharedStore::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
-    pub fn reserve_in(
+    fn reserve_in(
         self: &Arc<Self>,
         mut tail: MutexGuard<'_, Tail>,
         mut claim: WriteClaim,

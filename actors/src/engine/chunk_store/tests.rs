@@ -16,7 +16,8 @@ use dfs_core::id::Epoch;
 use dfs_transport::world::World;
 use futures_util::FutureExt;
 use machine::Machine;
-use std::io::IoSlice;
+use rustix::io::ReadWriteFlags;
+use std::io::{IoSlice, IoSliceMut};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,7 +93,8 @@ async fn a_new_small_chunk_is_read_without_another_thread_unless_it_is_damaged()
     put(&store, chunk(0), Epoch(1), &[1; 4000]).await.unwrap();
     let file = DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0), false).unwrap();
     // Some file systems cannot read without waiting.
-    if file.read_cached(0, &mut [0; 4096]) {
+    let plain = std::fs::File::open(directory.path().join(segment::path(0))).unwrap();
+    if rustix::io::preadv2(plain, &mut [IoSliceMut::new(&mut [0; 4096])], 0, ReadWriteFlags::NOWAIT).is_ok() {
         assert_eq!(get(&store, chunk(0), Epoch(1)).now_or_never(), Some(Ok(vec![1; 4000])));
     }
     file.write_at(2000, &[IoSlice::new(&[2])]).unwrap();

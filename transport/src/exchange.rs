@@ -164,6 +164,11 @@ impl Exchange {
         self.send.keep_alive_while(work).await
     }
 
+    /// See [`SendHalf::send_until_gone`].
+    pub async fn send_until_gone(&mut self, message: &impl Serialize) {
+        self.send.send_until_gone(message).await;
+    }
+
     /// Receives the reply from `source` and sends it to the peer, with all keep-alives before it. If `source` fails,
     /// the peer's request is refused with [`Refusal::Unavailable`].
     ///

@@ -5,14 +5,13 @@
 
 use super::TransferError;
 use crate::storage_node::StorageNode;
-use dfs_core::limit::{BLOCK_BYTES, STILL_WORKING_INTERVAL_MS};
+use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{FoundBytes, ReadAnswer, ReadChunk, ReadTrailer};
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, Exchange};
-use std::time::Duration;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::timeout_at;
 
 /// Serves one [`ReadChunk`] request. Waits for `permit` first, and holds it until the transfer ends.
 ///
@@ -30,7 +29,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     let permit = tokio::select! {
         biased;
         permit = timeout_at(deadline, permit) => permit,
-        () = until_gone(&mut exchange) => return,
+        () = exchange.send_until_gone(&ReadAnswer::Waiting) => return,
     };
     let Ok(_permit) = permit else { return drop(exchange.refuse(Refusal::Overloaded).await) };
     match read(&node, &request, &mut exchange).await {
@@ -43,16 +42,6 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         }
         Err(TransferError::Lost(error)) => {
             tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, %error, "a read ended early");
-        }
-    }
-}
-
-/// Sends keep-alives until the reader disconnects.
-async fn until_gone(exchange: &mut Exchange) {
-    loop {
-        sleep(Duration::from_millis(STILL_WORKING_INTERVAL_MS)).await;
-        if exchange.send_message(&ReadAnswer::Waiting).await.is_err() {
-            return;
         }
     }
 }

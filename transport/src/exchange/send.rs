@@ -1,21 +1,21 @@
 //! Sends the messages and payload of one request's stream.
 
 use super::outcome::{ExchangeOutcome, Probe, Traffic};
-use super::timer::DeadlineTimer;
+use super::timer::{DeadlineTimer, Expired};
 use super::{CallError, REFUSAL_WAIT};
 use crate::frame::{self, FrameHeader, FrameKind};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dfs_core::limit::STILL_WORKING_INTERVAL_MS;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire;
 use quinn::{VarInt, WriteError};
 use serde::Serialize;
+use std::convert::Infallible;
 use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 /// The QUIC error code that the peer receives if a stream is dropped before its end.
 const RESET: VarInt = VarInt::from_u32(1);
@@ -30,6 +30,8 @@ pub struct SendHalf {
     /// True during a write, and after a cancelled or failed write. The stream may then end within a message, so nothing
     /// more can be sent.
     torn: bool,
+    /// The rest of a keep-alive that was interrupted while it waited for flow control. The next write begins with it.
+    unsent: Bytes,
     /// True if a write failed because the peer stopped reading. A peer does that when it refuses a request.
     pub(super) stopped: bool,
     finished: bool,
@@ -49,6 +51,7 @@ impl SendHalf {
             timer: DeadlineTimer::new(deadline),
             message_max,
             torn: false,
+            unsent: Bytes::new(),
             stopped: false,
             finished: false,
             probe: Probe::default(),
@@ -75,29 +78,46 @@ impl SendHalf {
             return Err(CallError::Broken);
         }
         self.torn = true;
+        self.send_unsent().await?;
         let length = payload.len() as u64;
-        match self.timer.bound(self.stream.write_chunk(payload)).await {
-            Err(_) => Err(CallError::TimedOut),
-            Ok(Err(error)) => {
-                self.stopped = matches!(error, WriteError::Stopped(_));
-                Err(CallError::Broken)
-            }
-            Ok(Ok(())) => {
-                self.torn = false;
-                self.traffic.sent.fetch_add(length, Ordering::Relaxed);
-                Ok(())
-            }
+        let written = self.timer.bound(self.stream.write_chunk(payload)).await;
+        self.check(written)?;
+        self.torn = false;
+        self.traffic.sent.fetch_add(length, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Sends the rest of a keep-alive. Can be cancelled.
+    async fn send_unsent(&mut self) -> Result<(), CallError> {
+        while !self.unsent.is_empty() {
+            let written = self.timer.bound(self.stream.write(&self.unsent)).await;
+            let length = self.check(written)?;
+            self.unsent.advance(length);
+            self.traffic.sent.fetch_add(length as u64, Ordering::Relaxed);
         }
+        Ok(())
+    }
+
+    fn check<T>(&mut self, written: Result<Result<T, WriteError>, Expired>) -> Result<T, CallError> {
+        written.map_err(|_| CallError::TimedOut)?.map_err(|error| {
+            self.stopped = matches!(error, WriteError::Stopped(_));
+            CallError::Broken
+        })
     }
 
     /// Sends a frame whose content is already encoded.
     pub(super) async fn send_frame(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), CallError> {
-        let length = u32::try_from(content.len()).map_err(|_| Refusal::TooLarge)?;
-        self.send_payload([&FrameHeader { kind, length }.encode(), content].concat().into()).await
+        self.send_payload(frame_of(kind, content)?).await
+    }
+
+    /// Sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive, until the peer disconnects or the deadline passes.
+    /// Unlike other sends, this can be cancelled, and the stream stays usable.
+    pub async fn send_until_gone(&mut self, message: &impl Serialize) {
+        let _ = self.repeat(FrameKind::Message, &wire::encode(message)).await;
     }
 
     /// Waits for `work`, and meanwhile sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive. The work
-    /// continues if the peer disconnects. A keep-alive that has begun is sent completely before this returns.
+    /// continues if the peer disconnects.
     pub async fn send_while<T>(&mut self, message: &impl Serialize, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::Message, wire::encode(message), work).await
     }
@@ -109,24 +129,20 @@ impl SendHalf {
     }
 
     async fn repeat_while<T>(&mut self, kind: FrameKind, content: Vec<u8>, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
-        loop {
-            if let Ok(done) = timeout(Duration::from_millis(STILL_WORKING_INTERVAL_MS), &mut work).await {
-                return done;
-            }
-            let mut sending = pin!(self.send_frame(kind, &content));
-            tokio::select! {
-                biased;
-                sent = &mut sending => if sent.is_err() {
-                    return work.await;
-                },
-                done = &mut work => {
-                    // The keep-alive waits for flow control. If it were cancelled, no reply could follow it.
-                    let _ = sending.await;
-                    return done;
-                }
-            }
+        tokio::select! {
+            biased;
+            done = work => done,
+            Ok(never) = self.repeat(kind, &content) => match never {},
         }
+    }
+
+    async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<Infallible, CallError> {
+        while !self.torn {
+            self.send_unsent().await?;
+            sleep(Duration::from_millis(STILL_WORKING_INTERVAL_MS)).await;
+            self.unsent = frame_of(kind, content)?;
+        }
+        Err(CallError::Broken)
     }
 
     /// Sends a refusal instead of the next message, and ends the sending direction of the stream.
@@ -146,7 +162,7 @@ impl SendHalf {
     /// # Errors
     /// [`CallError::Broken`] if an earlier send was cancelled or failed.
     pub fn finish(&mut self) -> Result<(), CallError> {
-        if self.torn {
+        if self.torn || !self.unsent.is_empty() {
             return Err(CallError::Broken);
         }
         self.stream.finish().map_err(|_| CallError::Broken)?;
@@ -170,6 +186,11 @@ impl SendHalf {
         // Setting the priority fails only on a closed stream, which needs none.
         let _ = self.stream.set_priority(priority);
     }
+}
+
+fn frame_of(kind: FrameKind, content: &[u8]) -> Result<Bytes, Refusal> {
+    let length = u32::try_from(content.len()).map_err(|_| Refusal::TooLarge)?;
+    Ok([&FrameHeader { kind, length }.encode(), content].concat().into())
 }
 
 impl Drop for SendHalf {

@@ -89,7 +89,7 @@ impl Locations {
     pub(super) fn find(&self, index: ChunkIndex, ranks: &BTreeMap<NodeId, PeerRank>) -> Option<Location> {
         let group = self.groups.get(&index.group())?;
         let known = group.chunks.get(index.slot() as usize)?;
-        let nodes = order_replicas(index, &group.holders, ranks);
+        let nodes = order_replicas(group.blob.file, index, &group.holders, ranks);
         let replicas = nodes.into_iter().map(|node| (node, self.nodes.get(&node).copied())).collect();
         let chunk = ChunkId { blob: group.blob, index };
         Some(Location { chunk, epoch: known.epoch, checksum: known.checksum, replicas })

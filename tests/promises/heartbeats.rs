@@ -1,4 +1,4 @@
-//! Measures what the heartbeats of many storage nodes cost the metadata leader.
+//! Tests the heartbeats of many storage nodes, and measures what they cost the metadata leader.
 
 use crate::cluster::{Cluster, CommandResult, THIS_BUILD, build};
 use crate::metrics::{metrics, value};
@@ -11,18 +11,18 @@ use dfs_transport::peers::Destination;
 use dfs_transport::world::World;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const NODES: u16 = 1000;
 const SECONDS: u32 = 40;
 
-/// Behaves like an idle storage node.
-async fn send_heartbeats(peer: TestPeer, leader: Destination, number: u16) {
+/// Registers like an idle storage node. Returns its heartbeat and the interval of heartbeats.
+async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartbeat, Duration) {
     let load = StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
     let (boot, store, address) = (BootId(number.into()), StoreId(number.into()), ([127, 0, 0, 2], number).into());
     let request =
         Register { boot, store, may_replace: false, cluster: None, address, load, location: Location::default() };
-    let registered = peer.call(&leader, &request).await.unwrap();
+    let registered = peer.call(leader, &request).await.unwrap();
     let (incarnation, (reports, slow, unreached)) = (registered.incarnation, Default::default());
     let heartbeat = Heartbeat {
         incarnation,
@@ -35,10 +35,33 @@ async fn send_heartbeats(peer: TestPeer, leader: Destination, number: u16) {
         is_deleting: false,
         backup: None,
     };
+    (heartbeat, Duration::from_millis(registered.settings.heartbeat_interval_ms))
+}
+
+async fn send_heartbeats(peer: TestPeer, leader: Destination, number: u16) {
+    let (heartbeat, interval) = register(&peer, &leader, number).await;
     loop {
-        sleep(Duration::from_millis(registered.settings.heartbeat_interval_ms)).await;
+        sleep(interval).await;
         peer.call(&leader, &heartbeat).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
+    let cluster = Cluster::start(1, 1);
+    let leader = destination(&cluster, "metadata-1");
+    let peer = |number: u16| TestPeer::new(&cluster, Role::Storage, &number.to_string());
+    for number in 2..160 {
+        register(&peer(number), &leader, number).await;
+    }
+    let last = peer(160);
+    let (heartbeat, interval) = register(&last, &leader, 160).await;
+    let begun = Instant::now();
+    for _ in 0..31 {
+        last.call(&leader, &heartbeat).await.unwrap();
+    }
+    // An interval has 30 slots. A slow machine can only take longer.
+    assert!(begun.elapsed() > interval / 2, "{:?}", begun.elapsed());
 }
 
 #[tokio::test]

@@ -10,13 +10,15 @@ pub mod fjall;
 pub(crate) mod memory;
 pub mod metered;
 
-use std::ops::Bound;
+use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
 /// A key and its value in a key-value store.
 pub type Pair = (Vec<u8>, Vec<u8>);
 /// Pairs of key and value, in ascending order of the keys.
 pub type Pairs = Vec<Pair>;
+/// Consecutive pages of pairs. Nothing must be read after an error.
+pub type Pages = Box<dyn Iterator<Item = Result<Pairs, KeyValueError>>>;
 
 /// Read access to a key-value store or to a snapshot of one.
 pub trait KeyValueView: Send + Sync + 'static {
@@ -30,6 +32,11 @@ pub trait KeyValueView: Send + Sync + 'static {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError>;
     /// Returns the pair with the highest key between `start` and `end`, or `None` if there is no key between them.
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError>;
+    /// Returns all pairs. Use this instead of [`pages`] to read a whole snapshot: as long as a snapshot exists, its store may keep
+    /// all later commits in memory.
+    fn into_pages(self: Arc<Self>) -> Pages {
+        Box::new(pages(self, Bound::Unbounded, Bound::Unbounded))
+    }
 }
 
 /// Maximum number of pairs in a page that [`pages`] returns.
@@ -38,7 +45,7 @@ const PAGE_PAIRS: usize = 1024;
 /// Iterates over all pairs with keys between `start` and `end`, in pages of many pairs. No page is empty. The iteration
 /// ends after the first error.
 pub fn pages<'v>(
-    view: &'v dyn KeyValueView,
+    view: impl Deref<Target: KeyValueView> + 'v,
     start: Bound<&[u8]>,
     end: Bound<&'v [u8]>,
 ) -> impl Iterator<Item = Result<Pairs, KeyValueError>> + 'v {

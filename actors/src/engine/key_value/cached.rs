@@ -6,7 +6,7 @@
 //! Commits are numbered. The cache has the newest value of a key, and the number of a commit since which it has not changed. A
 //! snapshot uses the value only if it includes that commit. Scans do not use the cache.
 
-use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pair, Pairs};
+use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pages, Pair, Pairs};
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -152,6 +152,10 @@ impl KeyValueView for CachedSnapshot {
 
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
         self.view.last(start, end)
+    }
+
+    fn into_pages(self: Arc<Self>) -> Pages {
+        self.view.clone().into_pages()
     }
 }
 

@@ -121,6 +121,7 @@ fn snapshots(store: &dyn KeyValue) {
     assert_eq!(last, Some((b"b".to_vec(), b"2".to_vec())));
     assert_eq!(get(&*after, b"a").as_deref(), Some(&b"changed"[..]));
     assert_eq!(get(&*after, b"b"), None);
+    assert_eq!(before.into_pages().map(|page| page.expect("a snapshot is readable")).collect::<Vec<_>>(), [pairs]);
 }
 
 fn reopening(stores: &dyn KeyValueStores) {

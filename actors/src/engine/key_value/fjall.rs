@@ -12,11 +12,12 @@
 //! later call fails too.
 
 use super::{
-    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs, is_empty_range,
+    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS, Pages, Pair, Pairs,
+    is_empty_range,
 };
 use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
-use ::fjall::{Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
+use ::fjall::{AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
 use dfs_core::unit::ByteCount;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -321,6 +322,20 @@ impl KeyValueView for FjallSnapshot {
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
         self.pairs(start, end).next_back().transpose()
     }
+
+    /// A snapshot or an iterator of fjall keeps every later write buffer in memory. An iterator of the tree below it keeps only
+    /// the buffers and files that exist now.
+    fn into_pages(self: Arc<Self>) -> Pages {
+        let AnyTree::Standard(tree) = &self.keyspace.tree else { unreachable!("keys and values are not separated") };
+        let mut pairs = tree.create_range::<&[u8], _>(&(..), self.snapshot.seqno(), None).map(|pair| {
+            let (key, value) = pair.map_err(::fjall::Error::Storage)?;
+            Ok((key.to_vec(), value.to_vec()))
+        });
+        Box::new(std::iter::from_fn(move || {
+            let page: Result<Pairs, _> = pairs.by_ref().take(PAGE_PAIRS).collect();
+            (!page.as_ref().is_ok_and(Vec::is_empty)).then_some(page)
+        }))
+    }
 }
 
 fn pair(guard: Guard) -> Result<Pair, KeyValueError> {
@@ -365,12 +380,43 @@ fn is_damage(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::key_value::cached::CachedStore;
     use crate::engine::key_value::conformance;
+    use ::fjall::AbstractTree;
+    use std::ops::Range;
 
     #[test]
     fn a_fjall_store_conforms() {
         let directory = tempfile::tempdir().unwrap();
         conformance::check(&FjallStores::new(directory.path()));
+    }
+
+    #[test]
+    fn reading_a_whole_snapshot_does_not_keep_later_commits_in_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let fjall = Arc::new(FjallStore::open(directory.path(), ByteCount(0)).unwrap());
+        let store = CachedStore::new(fjall.clone());
+        let write = |keys: Range<u16>, value: u8| {
+            let changes = keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
+            store.commit(Batch { changes }, Durability::Buffered).unwrap();
+        };
+        // The snapshot has a file and a write buffer.
+        write(0..3000, 0);
+        fjall.keyspace.rotate_memtable_and_wait().unwrap();
+        write(3000..3100, 0);
+        let snapshot = store.snapshot();
+        write(0..3200, 1);
+        let mut pages = snapshot.into_pages();
+        let mut pairs = pages.next().unwrap().unwrap();
+        for value in 2..22 {
+            write(0..3200, value);
+            fjall.keyspace.rotate_memtable_and_wait().unwrap();
+        }
+        fjall.keyspace.major_compact().unwrap();
+        let kept = fjall.keyspace.tree.version_free_list_len();
+        assert!(kept < 20, "fjall keeps {kept} versions of the tree, each with its write buffers");
+        pairs.extend(pages.flat_map(Result::unwrap));
+        assert!(pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100]))));
     }
 
     #[test]

@@ -8,13 +8,12 @@
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::engine::disk::{Disk, DiskFile};
-use crate::engine::key_value::{self, KeyValueView, Pairs};
+use crate::engine::key_value::{KeyValueView, Pair, Pairs};
 use dfs_core::checksum::{crc32c, crc32c_append};
 use dfs_core::meta::SECRET_KEY;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::{self, IoSlice};
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The first key that the Raft engine uses for its own data. A snapshot contains only the keys before this one.
@@ -242,11 +241,15 @@ fn checksum(kind: u8, payload: &[u8]) -> u32 {
 }
 
 /// Passes all key-value pairs of a metadata state to `take` in pages, except the secret.
-pub(super) fn state_pages(view: &dyn KeyValueView, mut take: impl FnMut(&Pairs) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn state_pages(
+    view: Arc<dyn KeyValueView>,
+    mut take: impl FnMut(&Pairs) -> io::Result<()>,
+) -> io::Result<()> {
     let mut page = Pairs::new();
     let mut bytes = 0;
-    for found in key_value::pages(view, Bound::Unbounded, Bound::Excluded(&OWN_KEYS)) {
-        for (key, value) in found.map_err(io::Error::other)?.into_iter().filter(|(key, _)| *key != SECRET_KEY) {
+    let is_state = |(key, _): &Pair| key[..] < OWN_KEYS[..] && *key != SECRET_KEY;
+    for found in view.into_pages() {
+        for (key, value) in found.map_err(io::Error::other)?.into_iter().filter(is_state) {
             bytes += key.len() + value.len();
             page.push((key, value));
             if bytes >= PAGE_BYTES {

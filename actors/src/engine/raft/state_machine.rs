@@ -398,7 +398,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let path = machine.temporary();
             let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
             let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
-            state_pages(&*view, |page| writer.page(page))?;
+            state_pages(view, |page| writer.page(page))?;
             let file = writer.finish()?;
             file.verify()?;
             machine.keep_snapshot(&path, CurrentSnapshot { position, file })

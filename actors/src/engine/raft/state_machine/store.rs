@@ -10,7 +10,7 @@ use super::{
 use crate::engine::disk::Disk;
 use crate::engine::key_value::cached::CachedStore;
 use crate::engine::key_value::{
-    self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs,
+    self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair, Pairs,
 };
 use crate::engine::raft::DIRECTORY;
 use crate::engine::raft::codec::{CodecError, LogIdForm, StoredMembershipForm};
@@ -246,6 +246,11 @@ impl<V: KeyValueView + ?Sized> KeyValueView for Watched<V> {
 
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
         self.failures.check(self.inner.last(start, end))
+    }
+
+    fn into_pages(self: Arc<Self>) -> Pages {
+        let failures = self.failures.clone();
+        Box::new(self.inner.clone().into_pages().map(move |page| failures.check(page)))
     }
 }
 

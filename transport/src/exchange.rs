@@ -200,7 +200,7 @@ impl Exchange {
     /// Ends the sending direction. Everything sent so far reaches the peer, even if the exchange is dropped afterwards.
     ///
     /// # Errors
-    /// [`CallError::Broken`] if an earlier send was cancelled or failed.
+    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is still unsent.
     pub async fn finish(&mut self) -> Result<(), CallError> {
         self.send.finish()
     }

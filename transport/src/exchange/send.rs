@@ -110,7 +110,7 @@ impl SendHalf {
         self.send_payload(frame_of(kind, content)?).await
     }
 
-    /// Sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive, until the peer disconnects or the deadline passes.
+    /// Sends `message` every [`STILL_WORKING_INTERVAL_MS`] as a keep-alive, until that fails, as when the peer disconnects.
     /// Unlike other sends, this can be cancelled, and the stream stays usable.
     pub async fn send_until_gone(&mut self, message: &impl Serialize) {
         let _ = self.repeat(FrameKind::Message, &wire::encode(message)).await;
@@ -160,7 +160,7 @@ impl SendHalf {
     /// Ends the sending direction. Everything sent so far reaches the peer, even if this half is dropped afterwards.
     ///
     /// # Errors
-    /// [`CallError::Broken`] if an earlier send was cancelled or failed.
+    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is still unsent.
     pub fn finish(&mut self) -> Result<(), CallError> {
         if self.torn || !self.unsent.is_empty() {
             return Err(CallError::Broken);

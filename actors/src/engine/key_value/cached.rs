@@ -7,7 +7,7 @@
 //! snapshot uses the value only if it includes that commit. Scans do not use the cache.
 
 use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pages, Pair, Pairs};
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use std::ops::Bound;
@@ -21,12 +21,12 @@ const ENTRY_BYTES: u64 = 128;
 /// A key-value store with a cache. All commits must go through it.
 pub struct CachedStore {
     store: Arc<dyn KeyValue>,
-    cache: Arc<Mutex<ValueCache>>,
+    cache: Arc<RwLock<ValueCache>>,
 }
 
 struct CachedSnapshot {
     view: Arc<dyn KeyValueView>,
-    cache: Arc<Mutex<ValueCache>>,
+    cache: Arc<RwLock<ValueCache>>,
     /// The snapshot includes at least the commits up to this one.
     commit: u64,
 }
@@ -65,22 +65,22 @@ impl CachedStore {
     #[must_use]
     pub fn new(store: Arc<dyn KeyValue>) -> CachedStore {
         let values = Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES) as usize, CACHE_BYTES, ByBytes);
-        CachedStore { store, cache: Arc::new(Mutex::new(ValueCache { values, begun: 0, ended: 0 })) }
+        CachedStore { store, cache: Arc::new(RwLock::new(ValueCache { values, begun: 0, ended: 0 })) }
     }
 }
 
 /// Returns the value of `key` in `view`, which includes at least the commits up to `commit`.
 fn get(
-    cache: &Mutex<ValueCache>,
+    cache: &RwLock<ValueCache>,
     view: &dyn KeyValueView,
     commit: u64,
     key: &[u8],
 ) -> Result<Option<Vec<u8>>, KeyValueError> {
-    if let Some(value) = cache.lock().get(key, commit) {
+    if let Some(value) = cache.read().get(key, commit) {
         return Ok(value);
     }
     let value = view.get(key)?;
-    let mut cache = cache.lock();
+    let mut cache = cache.write();
     // Otherwise the value may be outdated already.
     if cache.begun == commit {
         cache.values.insert(key.to_vec(), CachedValue { value: value.clone(), since: commit });
@@ -90,7 +90,7 @@ fn get(
 
 impl KeyValueView for CachedStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
-        let commit = self.cache.lock().ended;
+        let commit = self.cache.read().ended;
         get(&self.cache, &*self.store, commit, key)
     }
 
@@ -105,7 +105,7 @@ impl KeyValueView for CachedStore {
 
 impl KeyValue for CachedStore {
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
-        let mut cache = self.cache.lock();
+        let mut cache = self.cache.write();
         cache.begun += 1;
         let since = cache.begun;
         for change in &batch.changes {
@@ -119,7 +119,7 @@ impl KeyValue for CachedStore {
         }
         drop(cache);
         let committed = self.store.commit(batch, durability);
-        let mut cache = self.cache.lock();
+        let mut cache = self.cache.write();
         match committed {
             Ok(()) => cache.ended = since,
             Err(_) => cache.values.clear(),
@@ -132,7 +132,7 @@ impl KeyValue for CachedStore {
     }
 
     fn snapshot(&self) -> Arc<dyn KeyValueView> {
-        let commit = self.cache.lock().ended;
+        let commit = self.cache.read().ended;
         Arc::new(CachedSnapshot { view: self.store.snapshot(), cache: self.cache.clone(), commit })
     }
 }
@@ -143,7 +143,7 @@ impl KeyValueView for CachedSnapshot {
     }
 
     fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        self.cache.lock().get(key, self.commit)
+        self.cache.read().get(key, self.commit)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
@@ -212,7 +212,7 @@ mod tests {
                 for value in 1..=last {
                     set(&store, &[1, 2], Some(value)).unwrap();
                     ended.store(value, Ordering::SeqCst);
-                    store.cache.lock().values.remove(&vec![1 + (value % 3) as u8]);
+                    store.cache.write().values.remove(&vec![1 + (value % 3) as u8]);
                 }
             });
             while let before = ended.load(Ordering::SeqCst)

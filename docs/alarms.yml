@@ -15,6 +15,18 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "there is no metadata leader: files cannot be created, listed or deleted"
+      - alert: DfsCriticalProblem
+        expr: max by (kind) (dfs_problems{level="critical"}) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "data cannot be read or written, or may be lost ({{ $labels.kind }}); see dfs-cli status"
+      - alert: DfsLastingProblem
+        expr: max by (kind) (dfs_problems{level=~"warning|unknown"}) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the cluster has not been healthy for half an hour ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsMetadataNodeSilent
         expr: dfs_metadata_nodes_responding < dfs_metadata_nodes
         for: 2m

@@ -1,5 +1,6 @@
 //! Formats text for people: tables, and lists of labelled values.
 
+pub use dfs_core::unit::count;
 use std::fmt::{self, Display};
 
 /// A text table with two spaces between columns. Columns whose heading begins with `>` are aligned to the right.
@@ -46,11 +47,6 @@ impl<const N: usize> Display for Table<N> {
 pub fn labelled(values: impl IntoIterator<Item = (&'static str, String)>) -> String {
     let indented = |value: String| value.replace('\n', "\n           ");
     values.into_iter().map(|(label, value)| format!("{label:<10} {}\n", indented(value))).collect()
-}
-
-/// Formats a number with its noun, such as `1 copy` or `3 copies`.
-pub fn count(number: u64, singular: &str, plural: &str) -> String {
-    format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
 #[cfg(test)]

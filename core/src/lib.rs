@@ -10,6 +10,7 @@
 pub mod backoff;
 pub mod checksum;
 pub mod disk_errors;
+pub mod health;
 pub mod id;
 pub mod leader;
 pub mod limit;

@@ -158,6 +158,12 @@ impl From<ChunkSize> for u32 {
     }
 }
 
+/// Formats a number with its noun, such as `1 copy` or `3 copies`.
+#[must_use]
+pub fn count(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

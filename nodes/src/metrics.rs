@@ -16,6 +16,7 @@ use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::RepairSummary;
 use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_transport::endpoint::Rejection;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use text::{COUNTER, GAUGE, HISTOGRAM, MetricsText};
@@ -217,6 +218,12 @@ async fn cluster(text: &mut MetricsText, namespace: &NamespaceArguments) {
     text.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);
     text.gauge("dfs_cluster_available_bytes", "Free bytes of all alive storage nodes.", cluster.available_bytes);
     text.gauge("dfs_cluster_capacity_bytes", "Size of all alive storage nodes.", cluster.capacity_bytes);
+    text.gauge("dfs_healthy", "1 if `status` reports the health as ok.", u8::from(cluster.is_healthy()));
+    text.header(GAUGE, "dfs_problems", "1 for each kind of problem that `status` reports.");
+    let kinds = cluster.problems.iter().map(|problem| (problem.kind(), problem.severity().word()));
+    for (kind, level) in kinds.collect::<BTreeSet<_>>() {
+        text.sample("dfs_problems", &[("kind", kind), ("level", level)], 1);
+    }
     repair(text, &cluster.repair);
 }
 

@@ -118,7 +118,9 @@ impl NamespaceArguments {
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
         let recent_ms = settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS);
         let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
-        Ok(ClusterSummary {
+        let problems = Vec::new();
+        let summary = ClusterSummary {
+            problems,
             domains: Domains::count(&domains),
             cluster: cluster.id,
             leader,
@@ -151,7 +153,8 @@ impl NamespaceArguments {
             replication: settings.replication,
             pending_copies: beating().map(|load| load.pending_copies).sum(),
             repair: self.repair.summary(deadline).await?,
-        })
+        };
+        Ok(summary.diagnosed())
     }
 }
 

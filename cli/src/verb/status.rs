@@ -11,6 +11,7 @@ use crate::runtime::run_with_client;
 use crate::table::{count, labelled};
 use clap::Args;
 use dfs_client::Client;
+use dfs_core::health::Severity;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::location::LEVELS;
 use dfs_core::repair::RepairSummary;
@@ -117,7 +118,18 @@ fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
         ("balance", super::rebalance::progress(summary.repair.balance)),
         ("backups", backups(summary)),
         ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
+        ("health", health(summary)),
     ])
+}
+
+/// Returns the verdict on the cluster, followed by one line for each problem.
+fn health(summary: &ClusterSummary) -> String {
+    let problems = summary.problems.iter().map(|problem| format!("\n{}: {problem}", problem.severity().word()));
+    verdict(summary).to_owned() + &problems.collect::<String>()
+}
+
+fn verdict(summary: &ClusterSummary) -> &'static str {
+    summary.severity().map_or("ok", Severity::word)
 }
 
 /// Returns the numbers of failure domains, and the smallest kind of which there are too few for all copies.
@@ -287,8 +299,13 @@ fn json(summary: &ClusterSummary) -> Value {
     let repair = &summary.repair;
     let waiting = repair.held_back.iter();
     let waiting = waiting.map(|(reason, chunks)| json!({ "reason": reason.to_string(), "chunks": chunks }));
+    let problems = summary.problems.iter().map(|problem| {
+        json!({ "kind": problem.kind(), "severity": problem.severity().word(), "message": problem.to_string() })
+    });
     json!({
         "cluster": summary.cluster.to_string(),
+        "health": verdict(summary),
+        "problems": problems.collect::<Vec<_>>(),
         "leader": {
             "name": NodeName::metadata(summary.leader.node).to_string(),
             "address": summary.leader.address.to_string(),

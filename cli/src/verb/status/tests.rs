@@ -49,6 +49,7 @@ fn summary() -> ClusterSummary {
     ClusterSummary {
         domains: Default::default(),
         cluster: ClusterId(1),
+        problems: Vec::new(),
         leader: at(2, 7002),
         term: 3,
         applied: 4,
@@ -127,8 +128,19 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
 }
 
 #[test]
+fn the_worst_problem_decides_the_health() {
+    let quiet = ClusterSummary { metadata_troubled: Vec::new(), storage_troubled: Vec::new(), ..summary() };
+    let health = |repair| health(&ClusterSummary { repair, ..quiet.clone() }.diagnosed());
+    assert!(health(RepairSummary::default()).starts_with("unknown\nunknown: the leader has not finished"));
+    assert_eq!(health(RepairSummary { listened: true, swept: Some(Duration::ZERO), ..RepairSummary::default() }), "ok");
+    let lacking = health(under_replicated());
+    assert!(lacking.starts_with("critical\ncritical: 1 chunk cannot be read"), "{lacking}");
+    assert!(lacking.ends_with("\nwarning: 11 chunks have too few copies"), "{lacking}");
+}
+
+#[test]
 fn every_field_is_documented() {
-    let summary = ClusterSummary { repair: under_replicated(), ..summary() };
+    let summary = ClusterSummary { repair: under_replicated(), ..summary() }.diagnosed();
     assert_documented("status", &[json(&summary)]);
 }
 

@@ -1,6 +1,7 @@
 //! Requests about the cluster and its nodes.
 
 use super::NodeMode;
+use crate::health::Problem;
 use crate::id::{ClusterId, ClusterIdentity, Incarnation, NodeId, RequestId, Role, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
@@ -204,6 +205,8 @@ pub struct ClusterStatus {}
 pub struct ClusterSummary {
     /// The id of the cluster.
     pub cluster: ClusterId,
+    /// Everything that is wrong with the cluster, worst first.
+    pub problems: Vec<Problem>,
     /// The leader of the metadata cluster.
     pub leader: NodeAddress,
     /// The current Raft term of the leader.

@@ -24,6 +24,7 @@ pub enum FaultKind {
     SlowDisk,
     StallingDisk,
     SlowSync,
+    HungSync,
     FullDisk,
     FailingSync,
     FailingReads,
@@ -54,6 +55,7 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
     (FaultKind::SlowDisk, "slow-disk", "Each operation of a node's disk takes tens of milliseconds."),
     (FaultKind::StallingDisk, "stalling-disk", "Some operations of a node's disk take seconds."),
     (FaultKind::SlowSync, "slow-sync", "Each fsync of a metadata node takes 0.25 to 1 s."),
+    (FaultKind::HungSync, "hung-sync", "No fsync of a node returns until the fault ends."),
     (
         FaultKind::FullDisk,
         "full-disk",

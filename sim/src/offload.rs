@@ -108,8 +108,12 @@ impl SimOffload {
         self.wait(|delays| delays.before_ms_min..=delays.before_ms_max).await;
         if let Ok(deliver) = catch_unwind(AssertUnwindSafe(job)) {
             let disk = self.state().disk.clone();
-            if let Some(syncing) = disk.map(|disk| disk.take_syncing()).filter(|syncing| !syncing.is_zero()) {
-                tokio::time::sleep(syncing).await;
+            if let Some(disk) = disk {
+                let syncing = disk.take_syncing();
+                disk.until_syncs_return().await;
+                if !syncing.is_zero() {
+                    tokio::time::sleep(syncing).await;
+                }
             }
             self.wait(|delays| 0..=delays.after_ms_max).await;
             deliver();

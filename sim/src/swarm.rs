@@ -130,6 +130,7 @@ impl RunPlan {
         // The settings of nodes and users contain the first addresses, and one of them has to stay right.
         let kind = match kind {
             FaultKind::NewAddress if self.metadata_victim.is_none() => FaultKind::Stop,
+            FaultKind::HungSync => FaultKind::StallingDisk,
             kind => kind,
         };
         let node = match kind {
@@ -209,7 +210,7 @@ mod tests {
                 kinds.insert(fault.kind);
             }
         }
-        assert_eq!(kinds.len(), FaultKind::all().count());
+        assert_eq!(kinds.len(), FaultKind::all().count() - 1);
     }
 
     #[test]

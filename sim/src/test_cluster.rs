@@ -157,6 +157,7 @@ impl TestCluster {
                 let time = Duration::from_millis(self.random.within(250..=1_000));
                 self.machine(node)?.disk().set_sync_time(time);
             }
+            FaultKind::HungSync => self.machine(node)?.disk().hang_syncs(true),
             // A metadata node ends when its disk is completely full.
             FaultKind::FullDisk if node.role == Role::Metadata => {
                 self.machine(node)?.disk().leave_free(NEARLY_FULL_BYTES)
@@ -241,6 +242,10 @@ impl TestCluster {
             FaultKind::SlowLink | FaultKind::BadLink => self.network.set_links_of(machine.address(), None),
             FaultKind::SlowDisk | FaultKind::StallingDisk => machine.set_work_delays(WorkDelays::default()),
             FaultKind::SlowSync => machine.disk().set_sync_time(Duration::ZERO),
+            FaultKind::HungSync => {
+                machine.disk().hang_syncs(self.has_fault(FaultKind::HungSync, node));
+                self.start(node).await?;
+            }
             FaultKind::FullDisk => {
                 machine.disk().set_capacity(CAPACITY_BYTES_DEFAULT);
                 self.start(node).await?;
@@ -294,6 +299,7 @@ impl TestCluster {
             let disk = machine.disk();
             disk.set_capacity(CAPACITY_BYTES_DEFAULT);
             disk.set_sync_time(Duration::ZERO);
+            disk.hang_syncs(false);
             disk.fail_syncs(0);
             disk.fail_reads(0);
             disk.set_short_reads(0);
@@ -417,11 +423,15 @@ impl TestCluster {
         Ok(())
     }
 
+    fn has_fault(&self, kind: FaultKind, node: NodeName) -> bool {
+        self.faults.iter().any(|fault| fault.kind == kind && fault.node == node)
+    }
+
     async fn stop(&mut self, node: NodeName) -> Verdict {
-        let paused = self.faults.iter().any(|fault| fault.kind == FaultKind::Pause && fault.node == node);
+        let is_stuck = self.has_fault(FaultKind::Pause, node) || self.has_fault(FaultKind::HungSync, node);
         let member = self.cluster.member_mut(node)?;
-        if paused {
-            // A paused process cannot stop gracefully.
+        if is_stuck {
+            // A process cannot stop gracefully while it is paused or its disk hangs.
             member.crash(Crash::Process);
             return Ok(());
         }
@@ -434,10 +444,10 @@ impl TestCluster {
     async fn start(&mut self, node: NodeName) -> Verdict {
         let keeps_down = |fault: &Fault| match fault.kind {
             FaultKind::Blackout => true,
-            FaultKind::FailingSync | FaultKind::FailingReads => fault.node == node,
+            FaultKind::HungSync | FaultKind::FailingSync | FaultKind::FailingReads => fault.node == node,
             kind => kind.stops_node() && fault.node == node,
         };
-        let full = self.faults.iter().any(|fault| fault.kind == FaultKind::FullDisk && fault.node == node);
+        let full = self.has_fault(FaultKind::FullDisk, node);
         // A storage node cannot create its store on a full disk.
         let storeless = node.role == Role::Storage && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
         if self.faults.iter().any(keeps_down) || (full && storeless) {

@@ -1,4 +1,5 @@
-//! Injected faults of disk operations: reads and fsyncs that fail, slow fsyncs, and reads that return too few bytes.
+//! Injected faults of disk operations: reads and fsyncs that fail, slow and hanging fsyncs, and reads that return too
+//! few bytes.
 //!
 //! After a failed fsync, the unsynced pages count as synced, as on Linux. Reads still return their data, but a page
 //! only becomes durable if it is written again.
@@ -8,6 +9,9 @@ use crate::random::{Random, Seed};
 use std::io;
 use std::time::Duration;
 
+/// How often a hanging fsync checks whether it may return.
+const HANG_POLL: Duration = Duration::from_millis(100);
+
 /// Decides which disk operations fail.
 pub(super) struct FaultInjector {
     random: Random,
@@ -15,6 +19,10 @@ pub(super) struct FaultInjector {
     sync_time: Duration,
     /// The total time of the fsyncs that nobody has waited for yet.
     syncing: Duration,
+    /// True if no fsync returns.
+    hangs: bool,
+    /// True if an fsync hangs that nobody waits for yet.
+    has_hung: bool,
     failing_syncs: u32,
     failing_reads_ppm: u32,
     short_reads_ppm: u32,
@@ -26,6 +34,8 @@ impl FaultInjector {
             random: seed.random(),
             sync_time: Duration::ZERO,
             syncing: Duration::ZERO,
+            hangs: false,
+            has_hung: false,
             failing_syncs: 0,
             failing_reads_ppm: 0,
             short_reads_ppm: 0,
@@ -47,6 +57,7 @@ impl FaultInjector {
     /// Decides whether the next fsync succeeds. Returns an error if it must fail.
     pub fn sync(&mut self) -> io::Result<()> {
         self.syncing += self.sync_time;
+        self.has_hung |= self.hangs;
         if self.failing_syncs == 0 {
             return Ok(());
         }
@@ -64,6 +75,20 @@ impl SimDisk {
     /// Returns how long the fsyncs since the last call take. The caller must wait for this long.
     pub fn take_syncing(&self) -> Duration {
         std::mem::take(&mut self.state().faults.syncing)
+    }
+
+    /// Makes all fsyncs of files hang from now on, or lets them return. Their data becomes durable, but the job that
+    /// called them does not end.
+    pub fn hang_syncs(&self, hangs: bool) {
+        self.state().faults.hangs = hangs;
+    }
+
+    /// Returns when the fsyncs since the last call have stopped hanging.
+    pub async fn until_syncs_return(&self) {
+        let has_hung = std::mem::take(&mut self.state().faults.has_hung);
+        while has_hung && self.state().faults.hangs {
+            tokio::time::sleep(HANG_POLL).await;
+        }
     }
 
     /// Makes the next `count` fsyncs of files fail.

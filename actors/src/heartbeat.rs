@@ -7,18 +7,22 @@
 //! orders of the leader to copy or verify chunks. The `ReplicatorActor` executes them. Replies also list blobs that no
 //! file uses any more. The actor deletes their chunks.
 //!
+//! Each request shows the newest position of the metadata that the node knows. A leader that lacks it has an old copy of the
+//! metadata. It refuses all storage nodes, which wait for a recovery.
+//!
 //! After each process start, the node registers with the cluster and gets a new number, its incarnation. Every
 //! heartbeat contains this number. The cluster refuses a process for good if a newer process of the same node has
 //! registered, or if the node belongs to another cluster. The actor then fails at every restart, until its supervisor
 //! gives up and the node ends with the reason.
 
 mod deletion;
+mod position;
 mod probe;
 
 use crate::backup_actor::BackupHandle;
 use crate::engine::chunk_store::{StoreError, StoreMembership};
 use crate::meter::Histogram;
-use crate::scrub_actor::ScrubHandle;
+use crate::scrub_actor::{ScrubHandle, UnknownChunks};
 use crate::seat::{AskError, Seat};
 use crate::storage_node::StorageNode;
 use deletion::Deletion;
@@ -34,6 +38,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::world::OwnedTask;
+use position::KnownPosition;
 use probe::Probes;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use std::net::SocketAddr;
@@ -133,6 +138,7 @@ impl HeartbeatError {
     /// Returns true if repeating the request cannot succeed.
     fn is_final(&self) -> bool {
         match self {
+            HeartbeatError::Call(CallError::Refused(Refusal::RecoveryNeeded)) => false,
             HeartbeatError::Call(CallError::Refused(refusal)) => !refusal.is_retryable(),
             HeartbeatError::Call(_) | HeartbeatError::Store(StoreError::Full) => false,
             HeartbeatError::Store(_) => true,
@@ -156,9 +162,13 @@ impl HeartbeatArguments {
     /// `leaving` receives the reply ports of [`HeartbeatMessage::Leave`].
     async fn run(&self, mut leaving: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+        let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await {
+            Ok(position) => position,
+            Err(error) => return error.into(),
+        };
         let mut refused_since = None;
         loop {
-            let registered = match self.register(&leader).await {
+            let registered = match self.register(&leader, &position).await {
                 Ok(registered) => registered,
                 // The other process may just have ended. It is certainly alive if it has sent a heartbeat since the first try.
                 Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse { silent, .. })))
@@ -175,7 +185,7 @@ impl HeartbeatArguments {
                 }
             };
             refused_since = None;
-            if let Err(error) = self.send_heartbeat(&leader, &registered, &mut leaving).await {
+            if let Err(error) = self.send_heartbeat(&leader, &registered, &position, &mut leaving).await {
                 return error;
             }
             tracing::warn!("the cluster's metadata was recovered; this node registers again");
@@ -188,6 +198,7 @@ impl HeartbeatArguments {
         &self,
         leader: &MetadataLeader,
         registered: &Registered,
+        position: &KnownPosition,
         leaving: &mut mpsc::UnboundedReceiver<RpcReplyPort<()>>,
     ) -> Result<(), HeartbeatError> {
         let mut deletion = Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
@@ -198,8 +209,8 @@ impl HeartbeatArguments {
         let (mut is_leaving, mut waiting) = (false, Vec::new());
         loop {
             let began = Instant::now();
-            let outcome =
-                leader.call(&self.heartbeat(registered, is_leaving, &deletion, &probes), |_| CALL_WITHIN).await;
+            let heartbeat = self.heartbeat(registered, position, is_leaving, &deletion, &probes);
+            let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
             if !is_leaving && self.endpoint.cluster() != Some(registered.cluster) {
                 return Ok(());
             }
@@ -211,6 +222,7 @@ impl HeartbeatArguments {
                         tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
                     }
                     (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
+                    position.advance(reply.position);
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
                     waiting.drain(..).for_each(|port: RpcReplyPort<()>| drop(port.send(())));
@@ -227,7 +239,7 @@ impl HeartbeatArguments {
                     tracing::debug!(%error, "a heartbeat failed; trying again");
                     if !is_cut_off && answered.elapsed() >= interval * MISSED_HEARTBEATS {
                         is_cut_off = true;
-                        tracing::warn!(%error, "cannot reach the metadata leader; this node keeps trying");
+                        tracing::warn!(%error, "cannot reach the metadata leader, or it refuses; this node keeps trying");
                     }
                 }
             }
@@ -247,13 +259,14 @@ impl HeartbeatArguments {
         }
     }
 
-    async fn register(&self, leader: &MetadataLeader) -> Result<Registered, HeartbeatError> {
+    async fn register(&self, leader: &MetadataLeader, position: &KnownPosition) -> Result<Registered, HeartbeatError> {
         let store = &self.node.store;
         let request = Register {
             boot: self.boot,
             store: store.id(),
             may_replace: self.may_replace,
             cluster: store.cluster(),
+            position: position.get(),
             address: self.address,
             location: self.location.clone(),
             load: store.load(),
@@ -284,7 +297,14 @@ impl HeartbeatArguments {
         Ok(registered)
     }
 
-    fn heartbeat(&self, registered: &Registered, leaving: bool, deletion: &Deletion, probes: &Probes) -> Heartbeat {
+    fn heartbeat(
+        &self,
+        registered: &Registered,
+        position: &KnownPosition,
+        leaving: bool,
+        deletion: &Deletion,
+        probes: &Probes,
+    ) -> Heartbeat {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
@@ -295,7 +315,7 @@ impl HeartbeatArguments {
         let unknown = reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
         let pending_copies = replicator.pending() + unknown as u64;
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
-        let unknown_chunks = self.scrub.unknown_chunks();
+        let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } = self.scrub.unknown_chunks();
         let certificate_expires = Some(self.endpoint.certificate_expires());
         let disk_errors = store.checks().damaged + store.checks().read_errors;
         let load = StorageLoad {
@@ -304,12 +324,14 @@ impl HeartbeatArguments {
             certificate_expires,
             backup_age_ms,
             unknown_chunks,
+            unknown_bytes,
             ..store.load()
         };
         let Registered { cluster, incarnation, .. } = *registered;
         let backup = self.backups.last_entry(cluster.history);
         Heartbeat {
             incarnation,
+            position: position.get(),
             load,
             reports,
             leaving,
@@ -330,6 +352,7 @@ impl HeartbeatArguments {
     ) {
         deletion.begin(reply.freed);
         self.scrub.change_settings(&reply.settings);
+        self.scrub.follow_discards(reply.discarded_before);
         self.scrub.delete_surplus(reply.surplus);
         self.node.replicator.change_settings(&reply.settings);
         leader.set_members(reply.members);

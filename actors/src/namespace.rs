@@ -33,17 +33,27 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
-    DeleteFile, DeleteFiles, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted, ListEvents,
-    ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MoveName,
-    NodeHistory, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload, SetAttributes,
-    SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+    DeleteFile, DeleteFiles, DiscardUnknown, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted,
+    ListEvents, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory,
+    MoveName, NodeHistory, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload,
+    SetAttributes, SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
-use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::peers::Peers;
+use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::future::Future;
+
+/// The requests that are served even if the metadata is an old copy. They show what has happened.
+const DIAGNOSIS: [u8; 7] = [
+    WhoLeads::METHOD,
+    ClusterStatus::METHOD,
+    ListNodes::METHOD,
+    NodeHistory::METHOD,
+    ListEvents::METHOD,
+    ShowSettings::METHOD,
+    ForwardRequest::METHOD,
+];
 
 /// A message to the [`NamespaceActor`].
 pub enum NamespaceMessage {
@@ -71,8 +81,8 @@ pub struct NamespaceArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the metadata.
     pub raft: RaftHandle,
-    /// Connections to the other metadata nodes, for requests that are forwarded to the leader.
-    pub peers: Peers,
+    /// The network endpoint of this node, for requests that are forwarded to the leader.
+    pub endpoint: Endpoint,
     /// Knows which storage nodes are healthy and can store new chunks.
     pub watcher: WatcherHandle,
     /// Knows how far the repair of missing copies has progressed.
@@ -114,6 +124,11 @@ impl Actor for NamespaceActor {
 impl NamespaceArguments {
     async fn serve(&self, inbound: InboundRequest) {
         let (raft, client) = (&self.raft, &*inbound.peer.name.clone());
+        if !DIAGNOSIS.contains(&inbound.method)
+            && let Err(refusal) = raft.check_history()
+        {
+            return drop(inbound.exchange.refuse(refusal).await);
+        }
         match inbound.method {
             CreateFile::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
             AllocateGroup::METHOD => {
@@ -187,6 +202,7 @@ impl NamespaceArguments {
             RemoveMetadataNode::METHOD => {
                 respond(inbound, |RemoveMetadataNode { node }, _| self.remove_member(node, client)).await;
             }
+            DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
             ReadBackup::METHOD => {
                 respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;
             }

@@ -12,6 +12,7 @@
 mod backup_nodes;
 mod freed_space;
 mod membership;
+mod position;
 
 pub use backup_nodes::BackupNodes;
 pub use freed_space::FreedSpace;

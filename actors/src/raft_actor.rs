@@ -111,7 +111,7 @@ async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
 async fn tick(raft: RaftHandle) {
     loop {
         sleep(TICK_INTERVAL).await;
-        if !raft.is_leader() {
+        if !raft.is_leader() || raft.check_history().is_err() {
             continue;
         }
         let now = raft.cluster_time();

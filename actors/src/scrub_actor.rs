@@ -12,12 +12,14 @@ use crate::engine::chunk_store::{RecordKey, StoredChunk};
 use crate::seat::Seat;
 use crate::storage_node::StorageNode;
 use crate::transfer::read_back::read_from_disk;
+use dfs_core::id::FileId;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::InventoryRecord;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::OwnedTask;
+use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,13 +39,24 @@ const CHUNK_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 /// The [`ScrubActor`] receives no messages.
 pub enum ScrubMessage {}
 
+/// The chunks on a disk that belong to another history of the metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UnknownChunks {
+    /// Number of chunks.
+    pub chunks: u64,
+    /// Bytes on disk that they use.
+    pub bytes: u64,
+}
+
 /// A handle to the [`ScrubActor`], which stays valid when the actor restarts.
 #[derive(Clone, Debug)]
 pub struct ScrubHandle {
     /// The reference to the actor.
     pub seat: Seat<ScrubMessage>,
-    /// Number of chunks whose ids the metadata has not given out.
-    unknown: Arc<AtomicU64>,
+    /// The chunks whose ids the metadata has not given out.
+    unknown: Arc<Mutex<UnknownChunks>>,
+    /// The last value of [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
+    discarded_before: Arc<Mutex<Option<FileId>>>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
     /// The copies that the leader has last named as surplus.
@@ -58,6 +71,7 @@ impl Default for ScrubHandle {
         ScrubHandle {
             seat: Seat::default(),
             unknown: Arc::default(),
+            discarded_before: Arc::default(),
             period_ms,
             hurry: Arc::default(),
             surplus: watch::Sender::default(),
@@ -83,14 +97,18 @@ impl ScrubHandle {
         self.period_ms.store(settings.scrub_period_ms, Ordering::Relaxed);
     }
 
-    /// Returns the number of chunks that belong to another history of the metadata, according to the last inventory.
+    /// Returns the chunks that belong to another history of the metadata, according to the last inventory.
     #[must_use]
-    pub fn unknown_chunks(&self) -> u64 {
-        self.unknown.load(Ordering::Relaxed)
+    pub fn unknown_chunks(&self) -> UnknownChunks {
+        *self.unknown.lock()
     }
 
-    fn set_unknown_chunks(&self, chunks: u64) {
-        self.unknown.store(chunks, Ordering::Relaxed);
+    /// Begins an inventory if an operator has given up the chunks of other histories since the last call.
+    pub fn follow_discards(&self, before: FileId) {
+        let previous = self.discarded_before.lock().replace(before);
+        if previous.is_some_and(|previous| previous < before) {
+            self.take_inventory();
+        }
     }
 
     /// Returns how long scrubbing may take for a chunk of this size if the store has `total` bytes.

@@ -58,6 +58,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::NotPermitted) => {
             "use a client certificate; changing settings and nodes needs one with the role admin"
         }
+        ClientError::Refused(Refusal::RecoveryNeeded) => {
+            "keep all data directories, and see `dfs-cli meta recover --help`"
+        }
         ClientError::Refused(Refusal::Overloaded) => "try again later",
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
         ClientError::Refused(Refusal::NodeSilent) => "start it with --join, and check its address and certificate",

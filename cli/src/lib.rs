@@ -9,6 +9,7 @@
 mod certificate;
 mod client_failure;
 mod command_line;
+mod confirmation;
 mod connect;
 mod exit;
 mod failure;

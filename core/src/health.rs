@@ -4,7 +4,8 @@
 //! cannot disagree. A cluster is healthy only if the leader has looked at everything and has found nothing that needs an
 //! operator: what it has not checked yet is a problem too.
 
-use crate::unit::count;
+use crate::id::{NodeId, NodeName};
+use crate::unit::{ByteCount, count};
 use crate::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -38,6 +39,12 @@ impl Severity {
 /// One thing that is wrong with the cluster. Its `Display` form says what is wrong, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
+    /// This storage node has seen committed changes that the metadata lacks. The metadata is stopped.
+    MetadataOutdated(NodeId),
+    /// This many storage nodes refuse the metadata, because they know a recovery with a higher number.
+    HistoryRefused(u64),
+    /// Storage nodes keep this many bytes of files that a recovery has lost.
+    UnknownChunks(ByteCount),
     /// The leader has not finished its search for missing copies.
     CopiesUnchecked,
     /// This many chunks have no usable copy.
@@ -67,6 +74,9 @@ impl Problem {
 
     fn row(&self) -> (&'static str, Severity) {
         match self {
+            Problem::MetadataOutdated(_) => ("metadata_outdated", Severity::Critical),
+            Problem::HistoryRefused(_) => ("history_refused", Severity::Critical),
+            Problem::UnknownChunks(_) => ("unknown_chunks", Severity::Notice),
             Problem::CopiesUnchecked => ("copies_unchecked", Severity::Unknown),
             Problem::ChunksUnavailable(_) => ("chunks_unavailable", Severity::Critical),
             Problem::ChunksUnderReplicated(_) => ("chunks_under_replicated", Severity::Warning),
@@ -80,6 +90,23 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Problem::MetadataOutdated(node) => write!(
+                f,
+                "the metadata is an old copy: {} has seen later changes, so files are neither served nor deleted; \
+                 keep all data directories; `dfs-cli meta recover` is needed",
+                NodeName::storage(*node)
+            ),
+            Problem::HistoryRefused(nodes) => write!(
+                f,
+                "{} another recovery of the metadata that outranks this one; start the metadata of that recovery, \
+                 or run `dfs-cli meta recover` again while the storage nodes are running",
+                count(*nodes, "storage node knows", "storage nodes know")
+            ),
+            Problem::UnknownChunks(bytes) => write!(
+                f,
+                "storage nodes keep {bytes} of files that a recovery has lost; if you miss files, recover a newer backup; \
+                 otherwise `dfs-cli meta discard-unknown` frees the space"
+            ),
             Problem::CopiesUnchecked => f.write_str("the leader has not finished its search for missing copies"),
             Problem::ChunksUnavailable(chunks) => {
                 let chunks = count(*chunks, "chunk", "chunks");
@@ -105,6 +132,10 @@ impl ClusterSummary {
     /// Adds the problems that follow from the other fields of the summary, and puts the worst problems first.
     #[must_use]
     pub fn diagnosed(mut self) -> ClusterSummary {
+        // Old metadata refuses all storage nodes. That they seem dead is no problem of its own.
+        if matches!(self.problems.first(), Some(Problem::MetadataOutdated(_))) {
+            return self;
+        }
         let (repair, metadata) = (&self.repair, &self.metadata_troubled);
         let diverged = metadata.iter().filter(|node| node.differs).count() as u64;
         let is_degraded = |node: &&UnhealthyNode| {
@@ -113,6 +144,7 @@ impl ClusterSummary {
         };
         let counted = |number: u64, problem: fn(u64) -> Problem| (number > 0).then(|| problem(number));
         let found = [
+            counted(self.unknown_bytes, |bytes| Problem::UnknownChunks(ByteCount(bytes))),
             (!repair.listened || repair.swept.is_none()).then_some(Problem::CopiesUnchecked),
             counted(repair.chunks_unavailable, Problem::ChunksUnavailable),
             counted(repair.chunks_below.saturating_sub(repair.chunks_unavailable), Problem::ChunksUnderReplicated),

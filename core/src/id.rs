@@ -102,8 +102,8 @@ hexadecimal_id!(
 
 /// Identifies a history of a cluster's metadata. `dfs-cli meta recover` begins a new one, because it may lose changes.
 ///
-/// The 40 highest bits are the time of the recovery in seconds since 1970, so a later recovery has a higher number. The
-/// others are random, so that two recoveries at the same time differ.
+/// The 40 highest bits are its number. That is higher than those of all histories that the recovery can find, and at least
+/// the time of the recovery in seconds since 1970. The others are random, so that two recoveries at the same time differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct History(pub u64);
 
@@ -115,12 +115,22 @@ impl History {
         self.0 >> 24
     }
 
-    /// Returns the history that a recovery at the time `now` begins. `random` is a random number.
+    /// Returns the history that a recovery of this one begins at the time `now`. `seen` has the histories that other nodes
+    /// report, and `random` is a random number.
     #[must_use]
-    pub fn next(self, now: WallTime, random: u64) -> History {
-        let number = (now.0 / 1000).max(self.number() + 1);
+    pub fn next(self, seen: impl IntoIterator<Item = History>, now: WallTime, random: u64) -> History {
+        let now = now.0 / 1000;
+        let plausible = seen.into_iter().filter(|seen| seen.number() < now + History::AHEAD_MAX);
+        let number = now.max(plausible.fold(self, History::max).number() + History::STEP);
         History(number << 24 | random >> 40)
     }
+
+    /// Minimum distance to the number of an earlier history. Ids begin in proportion to the number, so this leaves that
+    /// history room for its ids.
+    const STEP: u64 = 1 << 10;
+    /// A history whose number is this many seconds ahead of the clock is ignored: a century. A stolen storage node must
+    /// not use up all numbers.
+    const AHEAD_MAX: u64 = 100 * 366 * 24 * 60 * 60;
 }
 
 /// The cluster that a node belongs to, and the history of its metadata.

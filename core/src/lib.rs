@@ -21,6 +21,7 @@ pub mod merge;
 pub mod meta;
 pub mod name;
 pub mod placement;
+pub mod position;
 pub mod range;
 pub mod refusal;
 pub mod repair;

@@ -30,6 +30,8 @@
 //! | unused | time, file: the file version has had no name since then | empty |
 //! | removed | name, time, file: the file version had this name, and was deleted or replaced then (`removal`) | empty |
 //! | freed | number | uploaded bytes that no file uses any more (`reclaim`) |
+//! | leaderships | random id | the last position of an earlier leadership (`history`) |
+//! | abandoned | file | an upload that a recovery has closed (`recovery`) |
 //!
 //! **Copies and stores.** A *store* is the data directory of a storage node. The record of a node has a *generation*,
 //! which increases when the node registers with another store. Each recorded copy has the generation of its store, and
@@ -57,6 +59,7 @@ mod generation;
 mod group;
 mod group_facts;
 mod group_index;
+mod history;
 pub mod inspect;
 mod inventory;
 mod key;
@@ -92,8 +95,9 @@ mod view;
 mod tests;
 
 pub use command::{
-    Allocation, Command, CreateUpload, CreatedUpload, Entry, Initialise, LogCommand, Outcome, PlaceGroup, ReclaimSpace,
-    RecordCopies, RecordEvents, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile, Tick, UncountCopies,
+    Allocation, Command, ConfirmPosition, CreateUpload, CreatedUpload, Entry, Initialise, LogCommand, Outcome,
+    PlaceGroup, ReclaimSpace, RecordCopies, RecordEvents, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile,
+    Tick, UncountCopies,
 };
 pub use copies::{KnownChunk, KnownPage, known_chunks};
 pub use copy_count::count_copies;
@@ -102,6 +106,7 @@ pub use event::events;
 pub use extent::list_extents;
 pub use group_facts::{chunk_facts, group_facts};
 pub use group_index::{scan_groups, unindexed_groups};
+pub use history::{HistoryProgress, has_position};
 pub use inventory::check_inventory;
 /// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
 pub use key::TOKEN_SECRET as SECRET_KEY;
@@ -124,20 +129,28 @@ pub use storage_nodes::StorageNodes;
 pub use totals::ReservedIds;
 pub use view::{AppliedEntry, Changes, Pairs, StateOverlay, StateReader};
 
+use crate::refusal::Refusal;
 use transaction::Transaction;
 
 /// Computes how one log entry changes the state. If the command is refused, only cluster time advances and expired
-/// request results are removed.
+/// request results are removed. A state that is known to be an old copy refuses every command, and does not change.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, StateError> {
     let mut tx = Transaction::open(view)?;
+    if tx.counters.history.outdated_by.is_some() {
+        return Ok(AppliedEntry { changes: Changes::new(), outcome: Err(Refusal::RecoveryNeeded) });
+    }
+    history::enter(&mut tx, entry.leadership);
     tx.advance(entry.time);
     request::expire(&mut tx)?;
     let unchanged = tx.clone();
     match entry.command.execute(&mut tx) {
-        Ok(outcome) => Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) }),
+        Ok(outcome) => {
+            tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged));
+            Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
+        }
         Err(MetadataError::Refused(refusal)) => {
             Ok(AppliedEntry { changes: unchanged.into_changes(), outcome: Err(refusal) })
         }

@@ -173,6 +173,9 @@ pub enum Refusal {
     /// The metadata of the node that refuses the request was replaced by a recovery of the cluster. Ask other nodes.
     #[error("this metadata node has metadata from before a recovery of the cluster")]
     Outdated,
+    /// The metadata is an old copy: a storage node has seen committed changes that it lacks.
+    #[error("the metadata is an old copy that lacks committed changes; `dfs-cli meta recover` is needed")]
+    RecoveryNeeded,
     /// The leader no longer has the rest of this backup of the metadata.
     #[error("the rest of this backup is no longer available; start a new one")]
     BackupGone,

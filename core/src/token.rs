@@ -10,6 +10,7 @@
 
 use crate::checksum::Digest;
 use crate::id::{BlobId, ChunkId, Epoch, GroupIndex, NodeId, StoreId};
+use crate::position::LogPosition;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use crate::unit::ChunkSize;
@@ -46,6 +47,17 @@ pub struct CopyProof([u8; MAC_BYTES]);
 
 /// Begins the message of each [`CopyProof`], and of no token.
 const COPY_PROOF: u8 = u8::MAX;
+
+/// A committed position of the metadata, signed by a leader. So a stolen storage node cannot invent one to stop the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedPosition {
+    /// The position.
+    pub position: LogPosition,
+    mac: [u8; MAC_BYTES],
+}
+
+/// Begins the message of each [`SignedPosition`], and of no token.
+const POSITION: u8 = COPY_PROOF - 1;
 
 /// What a token permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -122,6 +134,18 @@ impl StoreKey {
     #[must_use]
     pub fn proves(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, proof: &CopyProof) -> bool {
         hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum)).verify_truncated_left(&proof.0).is_ok()
+    }
+
+    /// Signs a committed position with the key of the metadata leaders.
+    #[must_use]
+    pub fn sign_position(&self, position: LogPosition) -> SignedPosition {
+        SignedPosition { position, mac: first_half(hmac(&self.0, &(POSITION, position))) }
+    }
+
+    /// Returns the position if it was signed with this key.
+    #[must_use]
+    pub fn verify_position(&self, signed: &SignedPosition) -> Option<LogPosition> {
+        hmac(&self.0, &(POSITION, signed.position)).verify_truncated_left(&signed.mac).ok().map(|()| signed.position)
     }
 
     /// Checks a token that the storage node with this key has received.
@@ -207,6 +231,19 @@ mod tests {
         assert!(!key(1, 1).proves(chunk, Epoch(2), checksum, &proof));
         assert!(!key(1, 1).proves(chunk, Epoch(1), Digest::of(b"b"), &proof));
         assert!(!key(1, 1).proves(chunk, Epoch(1), checksum, &CopyProof::default()));
+    }
+
+    #[test]
+    fn only_a_leader_of_the_same_history_can_sign_a_position() {
+        let (leader, position) = (TokenSecret([7; 32]).leader_key(), LogPosition::default());
+        let signed = leader.sign_position(position);
+        assert_eq!(leader.verify_position(&signed), Some(position));
+        let later = SignedPosition { position: LogPosition { changes: 1, ..position }, ..signed };
+        for other in
+            [later, key(1, 1).sign_position(position), TokenSecret([8; 32]).leader_key().sign_position(position)]
+        {
+            assert_eq!(leader.verify_position(&other), None);
+        }
     }
 
     /// A known value: HMAC-SHA-256 of the key `0x0b` × 20 and `Hi There` (RFC 4231, section 4.2).

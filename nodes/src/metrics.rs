@@ -46,7 +46,7 @@ impl NodeParts {
             RoleParts::Storage(heartbeat, _) => {
                 chunks(&mut text, &heartbeat.node);
                 let help = "Chunks from before a recovery of the metadata, which does not know them.";
-                text.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks());
+                text.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
                 heartbeats(&mut text, &heartbeat.meter);
             }
         }

@@ -201,7 +201,7 @@ impl Opening<'_> {
         Ok(RoleParts::Metadata(NamespaceArguments {
             scope: world.scope.clone(),
             raft,
-            peers: endpoint.peers(),
+            endpoint: endpoint.clone(),
             watcher: WatcherHandle::default(),
             repair: RepairHandle::default(),
             entropy: world.entropy.clone(),

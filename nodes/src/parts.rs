@@ -62,6 +62,7 @@ impl NodeParts {
         NodeDescription {
             requests: methods.map(count).collect(),
             role: identity.role,
+            cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),
             node: identity.node().unwrap_or_default(),
             build: env!("CARGO_PKG_VERSION").to_owned(),

@@ -7,7 +7,7 @@ use crate::checked_user::{
 use crate::history::Outcome;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
-use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END};
+use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::test_cluster::{ACTORS_STAY, NODES_STAY, RECOVERS, STOPS, TestCluster};
 use crate::verdict::{Failure, Verdict};
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 /// The names and descriptions of all promises that are checked in addition to the invariants. Invariants concern the
 /// state of the machines at every moment, promises the behaviour that users and operators see.
-pub const PROMISES: [(&str, &str); 20] = [
+pub const PROMISES: &[(&str, &str)] = &[
     (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
     (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
     (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),
@@ -34,6 +34,7 @@ pub const PROMISES: [(&str, &str); 20] = [
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
     (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),
     (SPACE_RETURNS, "The space of deleted files and unfinished uploads becomes free."),
+    (OLD_METADATA_IS_STOPPED, "Metadata that was put back from an old copy serves nothing, and status says why."),
     (METADATA_IS_RECOVERED, "A recovery from older metadata brings back exactly the files that it had."),
     (DRAINS_END, "All chunks of a draining storage node get all their copies on other nodes."),
     (MOVES_END, "Rebalancing stops, and then all copies are spread over the failure domains."),

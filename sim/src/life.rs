@@ -197,7 +197,15 @@ async fn rounds(
         if plan.recovers_metadata && random.chance(OPERATOR_PPM) {
             cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
             let from_backup = plan.shape.metadata == 1 || random.chance(500_000);
-            operator::recover_older_metadata(cluster, judge, plan.metadata_node(random), from_backup, number).await?;
+            let survivor = plan.metadata_node(random);
+            if random.chance(300_000) {
+                operator::restore_old_metadata(cluster, judge, survivor, Duration::ZERO, number).await?;
+            } else {
+                operator::recover_older_metadata(cluster, judge, survivor, from_backup, number).await?;
+            }
+            if random.chance(300_000) {
+                operator::discard_unknown_chunks(judge).await?;
+            }
         }
         let name = FileName::new(format!("probe/{number}"))?;
         if judge.upload(&name, random.within(0..=2 * u64::from(CHUNK_BYTES)), UploadMode::Plain).await?.outcome

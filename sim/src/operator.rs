@@ -7,6 +7,8 @@ use crate::fault::{Fault, FaultKind};
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::{Client, ClientError, FileName};
+use dfs_core::health::Problem;
+use dfs_core::refusal::Refusal;
 use dfs_core::repair::BalanceState;
 use dfs_core::wire::metadata::{FileTarget, NodeMode};
 use dfs_nodes::RecoverySource;
@@ -15,12 +17,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 pub const METADATA_IS_RECOVERED: &str = "metadata-is-recovered";
+pub const OLD_METADATA_IS_STOPPED: &str = "old-metadata-is-stopped";
 pub const DRAINS_END: &str = "drains-end";
 
 pub const MOVES_END: &str = "moves-end";
 
 /// Maximum time for a drain. It includes the wait for uploads that were given up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
+/// Number of log entries that old metadata writes before it meets the storage nodes.
+const FORKED_ENTRIES: u64 = 30;
+/// Maximum time from the start of the storage nodes until old metadata has stopped.
+const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Loses the metadata cluster after some changes, and recovers it on `survivor` as it was before them: from a backup, or from the
@@ -50,12 +57,7 @@ pub async fn recover_older_metadata(
     for node in nodes.into_iter().filter(|node| from_backup || *node != survivor) {
         cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     }
-    let mut source = RecoverySource::Own;
-    if let Some(backup) = backup {
-        let file = cluster.machine(survivor)?.disk().durable_copy().mount().open("backup", true)?;
-        file.write_at(0, &[IoSlice::new(&backup)])?;
-        source = RecoverySource::Backup(file);
-    }
+    let source = backup.map_or(Ok(RecoverySource::Own), |backup| backup_file(cluster, survivor, &backup))?;
     cluster.recover_metadata(survivor, source).await?;
     cluster.recover_all().await?;
     cluster.until_whole(judge.user).await?;
@@ -68,6 +70,76 @@ pub async fn recover_older_metadata(
         }
         read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{deleted} and {lost}: {read:?}")).into()),
     }
+}
+
+/// Puts all metadata nodes back from copies that lack a file, as from snapshots of their machines. They run alone until their
+/// log is longer than before, and then for `time` with the storage nodes. Then a backup that has the file is recovered on
+/// `survivor`. Other users must be idle. `number` must differ between calls.
+pub async fn restore_old_metadata(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    survivor: NodeName,
+    time: Duration,
+    number: u64,
+) -> Verdict {
+    let client = judge.user.client();
+    let metadata: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
+    let storage: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
+    let mut content = vec![0; 10_000];
+    Content::new(number, content.len() as u64).fill(0, &mut content);
+    // The old copy has then reserved the id of the newer file, and takes its chunk for that of a failed upload.
+    let older = client.put(&format!("restored/{number}/older"), &content[..]).await?;
+    let copies: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
+    let newer = format!("restored/{number}/newer");
+    client.put(&newer, &content[..]).await?;
+    sleep(2 * client.settings().await?.heartbeat_interval()).await;
+    cluster.until_whole(judge.user).await?;
+    let stored = cluster.stored_chunks()?;
+    let backup = read_backup(client).await?;
+
+    for node in metadata.iter().chain(&storage) {
+        cluster.inject(Fault::new(FaultKind::PowerCut, *node)).await?;
+    }
+    for (node, copy) in metadata.iter().zip(&copies) {
+        cluster.machine(*node)?.restore(copy);
+        cluster.recover(*node).await?;
+    }
+    for directory in 0..FORKED_ENTRIES {
+        client.make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes.clone()).await?;
+    }
+    cluster.recover_all().await?;
+    sleep(NOTICED_WITHIN + time).await;
+    judge.shared.tally.checked(OLD_METADATA_IS_STOPPED, 1);
+    let (problems, read) = (client.status().await?.problems, client.get(&newer).await.map(drop));
+    let is_refused = matches!(read, Err(ClientError::Refused(Refusal::RecoveryNeeded)));
+    if !is_refused || !matches!(problems.first(), Some(Problem::MetadataOutdated(_))) {
+        return Err(Failure::correctness(OLD_METADATA_IS_STOPPED, format!("{problems:?}; {newer}: {read:?}")).into());
+    }
+
+    for node in metadata {
+        cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
+    }
+    cluster.recover_metadata(survivor, backup_file(cluster, survivor, &backup)?).await?;
+    cluster.recover_all().await?;
+    cluster.until_whole(judge.user).await?;
+    cluster.forget_history(&stored)?;
+    match client.get(&newer).await.map(|read| read == content) {
+        Ok(true) => Ok(()),
+        read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{newer}: {read:?}")).into()),
+    }
+}
+
+/// Gives up the chunks of files that recoveries have lost.
+pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
+    let client = judge.user.client();
+    Ok(client.discard_unknown_chunks(client.status().await?.history).await?)
+}
+
+/// Returns a backup as a file that a recovery on `node` can read.
+fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<RecoverySource, AnyError> {
+    let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
+    file.write_at(0, &[IoSlice::new(backup)])?;
+    Ok(RecoverySource::Backup(file))
 }
 
 async fn read_backup(client: &Client) -> Result<Vec<u8>, AnyError> {

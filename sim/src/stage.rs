@@ -5,6 +5,7 @@
 
 mod copies;
 mod fault;
+mod history;
 mod metadata;
 mod nodes;
 mod operation;

@@ -10,6 +10,7 @@ mod disks;
 mod downloads;
 mod guards;
 mod health;
+mod history;
 mod interrupted;
 mod members;
 mod metadata;
@@ -85,6 +86,7 @@ impl Story {
         [
             metadata::all(),
             members::all(),
+            history::all(),
             names::all(),
             uploads::all(),
             interrupted::all(),

@@ -20,11 +20,20 @@ const SECONDS: u32 = 40;
 async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartbeat, Duration) {
     let load = StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
     let (boot, store, address) = (BootId(number.into()), StoreId(number.into()), ([127, 0, 0, 2], number).into());
-    let request =
-        Register { boot, store, may_replace: false, cluster: None, address, load, location: Location::default() };
+    let request = Register {
+        boot,
+        store,
+        may_replace: false,
+        cluster: None,
+        position: None,
+        address,
+        load,
+        location: Location::default(),
+    };
     let registered = peer.call(leader, &request).await.unwrap();
     let (incarnation, (reports, slow, unreached)) = (registered.incarnation, Default::default());
     let heartbeat = Heartbeat {
+        position: None,
         incarnation,
         load,
         reports,

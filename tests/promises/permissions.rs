@@ -8,8 +8,8 @@ use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, ForwardRequest, ReadBackup, RemoveMetadataNode, ServeForwarded, SetNodeMode,
-    StorageLoad, WhoLeads,
+    AddMetadataNode, ChangeSettings, DiscardUnknown, ForwardRequest, ReadBackup, RemoveMetadataNode, ServeForwarded,
+    SetNodeMode, StorageLoad, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 /// The number of request types to try for each service. Types that do not exist are refused like forbidden ones.
-const METHODS: u8 = 43;
+const METHODS: u8 = 44;
 
 /// A request without content. Nodes check the permission before they read the content.
 #[derive(Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl<const SERVICE: usize, const METHOD: u8> Request for Empty<SERVICE, METHOD> 
 }
 
 /// The number of requests that [`Service::Namespace`] has.
-const NAMESPACE_REQUESTS: u8 = 42;
+const NAMESPACE_REQUESTS: u8 = 43;
 
 type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
 
@@ -45,7 +45,7 @@ fn calls<const SERVICE: usize>() -> [Call; METHODS as usize] {
             [$(|caller, to| Box::pin(async { caller.call(to, &Empty::<SERVICE, $method>).await.err() })),+]
         };
     }
-    calls!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43)
+    calls!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44)
 }
 
 /// Tests promise A59 (`docs/PROMISES.md`). Each role sends every type of request to every service. Only the question
@@ -73,7 +73,11 @@ async fn each_role_can_only_send_its_own_requests() {
                 ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &Role::ALL,
-                ChangeSettings::METHOD | AddMetadataNode::METHOD | RemoveMetadataNode::METHOD | SetNodeMode::METHOD
+                ChangeSettings::METHOD
+                | AddMetadataNode::METHOD
+                | RemoveMetadataNode::METHOD
+                | SetNodeMode::METHOD
+                | DiscardUnknown::METHOD
                     if service == Service::Namespace =>
                 {
                     &[Role::Admin, Role::Metadata]
@@ -127,6 +131,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
     let stranger = TestPeer::new(&cluster, Role::Storage, "9");
     let other = TestPeer::new(&cluster, Role::Storage, "2");
     let heartbeat = |incarnation| Heartbeat {
+        position: None,
         unreached: Vec::new(),
         incarnation: Incarnation(incarnation),
         load: StorageLoad::default(),
@@ -156,6 +161,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
     // The wait has blocked the runtime, so the old connection has timed out.
     let other = TestPeer::new(&cluster, Role::Storage, "2");
     let claim = Register {
+        position: None,
         location: Default::default(),
         may_replace: true,
         boot: BootId(59),

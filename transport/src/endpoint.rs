@@ -21,11 +21,12 @@ use crate::peers::{ConnectionClass, Peers};
 use crate::world::{Task, World};
 use config::QuicConfigs;
 use counters::RejectionCounters;
-use dfs_core::id::{ClusterIdentity, Incarnation, Role};
+use dfs_core::id::{ClusterIdentity, Incarnation, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use parking_lot::Mutex;
 use socket::SplittingSocket;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -102,6 +103,8 @@ pub(crate) struct Shared {
     hello: Mutex<Hello>,
     /// True if this is a metadata node and the metadata of the cluster was recovered without it.
     outdated: watch::Sender<bool>,
+    /// On a metadata node: the storage nodes whose last hello had a newer history of the metadata.
+    newer_storage: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Shared {
@@ -109,6 +112,10 @@ impl Shared {
     /// metadata was recovered, learns this from metadata nodes.
     pub(crate) fn check_hello(&self, theirs: &Hello, local: &Hello, peer: &PeerIdentity) -> Result<(), Refusal> {
         let checked = theirs.check(local, peer);
+        if let (Role::Storage, Some(node)) = (peer.role, peer.node()) {
+            let mut newer = self.newer_storage.lock();
+            let _ = if checked == Err(Refusal::Outdated) { newer.insert(node) } else { newer.remove(&node) };
+        }
         match (&checked, theirs.cluster, local.cluster) {
             (Err(Refusal::Outdated), ..) => self.set_outdated(peer),
             (Ok(()), Some(new), Some(old)) if peer.role == Role::Metadata && new.replaces(&old) => {
@@ -172,6 +179,7 @@ impl Endpoint {
             traffic,
             connections: Default::default(),
             outdated: watch::Sender::new(false),
+            newer_storage: Mutex::default(),
         });
         Ok(Endpoint { peers: Peers::new(shared.clone()), shared })
     }
@@ -212,6 +220,13 @@ impl Endpoint {
     pub async fn outdated(&self) {
         // The sender lives as long as the endpoint.
         let _ = self.shared.outdated.subscribe().wait_for(|outdated| *outdated).await;
+    }
+
+    /// Returns the storage nodes that refuse this metadata node, because they report a newer history of the metadata. This is
+    /// only their claim.
+    #[must_use]
+    pub fn newer_storage_nodes(&self) -> BTreeSet<NodeId> {
+        self.shared.newer_storage.lock().clone()
     }
 
     /// Returns the incarnation (number of the process start) of this storage node, or `None` before it has registered.

@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn metadata_from_before_a_recovery_is_refused() {
         let old = ClusterIdentity::from(ClusterId(1));
-        let new = old.history.next(WallTime(1_800_000_000_000), 7);
+        let new = old.history.next([], WallTime(1_800_000_000_000), 7);
         let metadata = PeerIdentity::new(TrustDomain(1), Role::Metadata, "3").unwrap();
         let check = |theirs: (&PeerIdentity, History), ours: (&PeerIdentity, History)| {
             let hello = |(identity, history): (&PeerIdentity, History)| Hello {

@@ -42,6 +42,7 @@ pub(crate) use wire::RAFT;
 
 use crate::engine::disk::Disk;
 use crate::engine::key_value::KeyValueStores;
+use clock::ClusterClock;
 use dfs_core::id::NodeId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
@@ -207,7 +208,7 @@ impl RaftEngine {
         })?;
         let elections = Elections::new(world.entropy.clone());
         let parts = EngineParts { scope, raft, machine, member, address, seeds, peers, addresses, elections };
-        Ok(RunningEngine::start(parts, released))
+        Ok(RunningEngine::start(parts, released, ClusterClock::new(world.entropy.number())))
     }
 }
 

@@ -36,7 +36,7 @@ impl NamespaceArguments {
         let silence = Duration::from_millis(METADATA_ATTEMPT_MS);
         // The Raft protocol uses the other connection, so clients cannot delay it.
         let class = ConnectionClass::Bulk;
-        let opened = self.peers.open_patiently(&to, class, &forwarded, silence, inbound.deadline).await;
+        let opened = self.endpoint.peers().open_patiently(&to, class, &forwarded, silence, inbound.deadline).await;
         let mut exchange = opened.map_err(|_| Refusal::Unavailable)?;
         exchange.finish().await.map_err(|_| Refusal::Unavailable)?;
         Ok(exchange)

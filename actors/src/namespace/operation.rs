@@ -7,7 +7,7 @@ use dfs_core::meta;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{ChangeSettings, ExplainChunks, ExplainedChunks, SetNodeMode};
+use dfs_core::wire::metadata::{ChangeSettings, DiscardUnknown, ExplainChunks, ExplainedChunks, SetNodeMode};
 use tokio::time::Instant;
 
 impl NamespaceArguments {
@@ -43,6 +43,16 @@ impl NamespaceArguments {
     pub(super) async fn remove_member(&self, node: NodeId, client: &str) -> Result<(), Refusal> {
         self.raft.remove_member(node).await?;
         self.events.add("node", None, format!("{client} has removed {}", NodeName::metadata(node)));
+        Ok(())
+    }
+
+    pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &str) -> Result<(), Refusal> {
+        while self.raft.write(request.clone()).await? {}
+        self.events.add(
+            "recovery",
+            None,
+            format!("{client} has given up the chunks of files that recoveries have lost"),
+        );
         Ok(())
     }
 

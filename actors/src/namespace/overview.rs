@@ -2,6 +2,7 @@
 
 use super::NamespaceArguments;
 use crate::engine::raft::StateView;
+use dfs_core::health::Problem;
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
@@ -118,11 +119,18 @@ impl NamespaceArguments {
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
         let recent_ms = settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS);
         let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
-        let problems = Vec::new();
+        let mut problems = Vec::new();
+        problems.extend(totals.history.outdated_by.map(Problem::MetadataOutdated));
+        let refusing = self.endpoint.newer_storage_nodes();
+        let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
+        problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
             cluster: cluster.id,
+            history: cluster.history,
+            unknown_chunks: beating().map(|load| load.unknown_chunks).sum(),
+            unknown_bytes: beating().map(|load| load.unknown_bytes).sum(),
             leader,
             term: leadership.term,
             applied: leadership.applied,

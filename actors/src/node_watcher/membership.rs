@@ -6,6 +6,7 @@ use crate::engine::raft::StateView;
 use crate::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId, NodeName};
 use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::{CopyProof, Permission};
@@ -60,8 +61,22 @@ impl WatcherArguments {
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
+        let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
         let alive = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
-        self.raft.read(move |view| meta::check_inventory(view, node, &alive, &request)).await
+        let checked = self.raft.read(move |view| meta::check_inventory(view, node, &alive, &request)).await?;
+        self.raft.check_history()?;
+        Ok(if is_newest { checked } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..checked } })
+    }
+
+    /// Returns true if `node` and all other storage nodes that are running have shown their positions to this leader. Until then,
+    /// what the metadata does not know may belong to a newer state.
+    async fn is_proven_newest(&self, node: NodeId, deadline: Instant) -> Result<bool, Refusal> {
+        let nodes: Vec<NodeId> = self.raft.storage_nodes().iter().map(|record| record.node).collect();
+        let status = self.handle.status(nodes.clone(), deadline).await?;
+        let is_settled = |(other, status): (&NodeId, &NodeStatus)| {
+            status.silent.is_some() || (*other != node && status.health == Health::Dead)
+        };
+        Ok(nodes.iter().zip(&status).all(is_settled))
     }
 
     async fn drop_copies(&self, node: NodeId, inbound: &InboundRequest) -> Result<DroppedCopies, Refusal> {
@@ -89,6 +104,7 @@ impl WatcherArguments {
             tracing::warn!(%node, "refused a storage node of another cluster; its data is kept");
             return Err(Refusal::WrongCluster);
         }
+        self.check_position(node, request.position).await?;
         let Register { boot, store, address, load, .. } = request;
         // If the same process registers again, nothing is written to the log.
         let known = self
@@ -164,6 +180,7 @@ impl WatcherArguments {
         if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
             return Err(Refusal::TooLarge);
         }
+        self.check_position(node, heartbeat.position).await?;
         // A new leader may not know the latest registration yet. So a heartbeat is only refused for good if a newer
         // process has registered.
         match self.raft.storage_nodes().get(node) {
@@ -174,13 +191,15 @@ impl WatcherArguments {
             Some(registered) if registered.incarnation == heartbeat.incarnation => {}
             _ => return Err(Refusal::Unavailable),
         }
-        let Heartbeat { incarnation, load, reports, leaving, slow, unreached, deleted_before, is_deleting, backup } =
-            heartbeat;
+        let Heartbeat {
+            incarnation, load, reports, leaving, slow, unreached, deleted_before, is_deleting, backup, ..
+        } = heartbeat;
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
         let keeps_backups = self.backups.choose(node, stays && !load.refuses_chunks);
         let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         self.freed.record_space(node, &load);
+        let position = self.position().await?;
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
         let (orders, surplus) = self.repair.orders(node, inbound.deadline).await?;
         let orders = self.permit(node, orders)?;
@@ -197,6 +216,8 @@ impl WatcherArguments {
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
         Ok(HeartbeatReply {
             cluster_time,
+            position,
+            discarded_before: self.raft.history().discarded_before,
             probed,
             members,
             reports_taken,

@@ -6,7 +6,7 @@
 //! - Copies that do not count are read back and reported.
 //! - Missing copies are reported.
 
-use super::ScrubArguments;
+use super::{ScrubArguments, UnknownChunks};
 use crate::engine::chunk_store::{DeletedRecords, RecordKey, StoreError, StoredChunk};
 use crate::transfer::read_back::read_from_disk;
 use dfs_core::id::Incarnation;
@@ -64,8 +64,8 @@ struct Inventory<'a> {
     incarnation: Incarnation,
     /// The value for [`CopyOrder::drops`], from the latest reply of the leader.
     drops: u32,
-    /// Number of chunks whose ids the metadata has not given out.
-    unknown: u64,
+    /// The chunks whose ids the metadata has not given out.
+    unknown: UnknownChunks,
     /// Number of deleted chunks.
     deleted: u64,
     /// True if the leader could not decide about some chunks yet.
@@ -128,7 +128,7 @@ impl ScrubArguments {
             leader: MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT)),
             incarnation: self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?,
             drops: 0,
-            unknown: 0,
+            unknown: UnknownChunks::default(),
             deleted: 0,
             is_partial: false,
             kept: 0,
@@ -151,10 +151,10 @@ impl ScrubArguments {
                 "the metadata counts chunks that are not on the disk; repair replaces them"
             );
         }
-        if unknown > 0 {
-            tracing::warn!(chunks = unknown, "kept chunks of an earlier history of the metadata");
+        if unknown.chunks > 0 {
+            tracing::warn!(chunks = unknown.chunks, "kept chunks of an earlier history of the metadata");
         }
-        self.handle.set_unknown_chunks(unknown);
+        *self.handle.unknown.lock() = unknown;
         let is_done = kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
         let left = match inventory.unverified.len() {
             _ if is_done => Left::Nothing,
@@ -179,10 +179,13 @@ impl Inventory<'_> {
             let checked = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
             self.drops = checked.drops;
             self.is_partial |= checked.is_partial;
-            self.unknown += u64::from(checked.unknown);
             let select = |places: &[u32]| -> Vec<StoredChunk> {
                 places.iter().filter_map(|place| chunks.get(*place as usize).copied()).collect()
             };
+            for chunk in select(&checked.unknown) {
+                self.unknown.chunks += 1;
+                self.unknown.bytes += chunk.bytes;
+            }
             let room = READ_BACK_MAX - self.unverified.len();
             self.unverified.extend(select(&checked.unverified).into_iter().take(room));
             let garbage: Vec<RecordKey> = select(&checked.garbage).iter().map(|chunk| chunk.key).collect();

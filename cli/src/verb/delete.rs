@@ -1,5 +1,6 @@
 //! `delete`: deletes a file, or all files and directories whose names begin with a prefix.
 
+use crate::confirmation::{check_can_confirm, confirmed};
 use crate::connect::ClusterArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -14,7 +15,6 @@ use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::FileTarget;
 use dfs_transport::world::World;
-use std::io::{self, IsTerminal, Write};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -55,11 +55,7 @@ struct Target {
 
 impl DeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let asks = self.target.recursive.is_some() && !self.yes;
-        if asks && !std::io::stdin().is_terminal() {
-            return Err(Failure::new(Exit::Usage, "cannot ask for confirmation: standard input is not a terminal")
-                .hint("use --yes to delete without confirmation"));
-        }
+        check_can_confirm(self.target.recursive.is_none() || self.yes)?;
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
@@ -108,28 +104,6 @@ fn counted(removal: &Removal) -> String {
     }
 }
 
-/// Asks the user a yes-or-no question on the terminal, without blocking other tasks.
-async fn confirmed(world: &World, question: String) -> Result<bool, Failure> {
-    let ask = move || ask(&question, |answer| io::stdin().read_line(answer));
-    let answer = world.scope.blocking(ask).await.map_err(|_| Failure::interrupted())?;
-    answer.map_err(|cause| Failure::new(Exit::Usage, format_args!("cannot read the answer: {cause}")))
-}
-
-/// Prints a question and waits for the answer. Standard error is not locked while waiting, so that another task can
-/// report an interruption.
-fn ask(question: &str, read_line: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<bool> {
-    {
-        let mut terminal = io::stderr().lock();
-        terminal.write_all(question.as_bytes()).and_then(|()| terminal.flush())?;
-    }
-    let mut answer = String::new();
-    read_line(&mut answer).map(|_| is_yes(&answer))
-}
-
-fn is_yes(answer: &str) -> bool {
-    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
-}
-
 /// Describes the result of a deletion. Fails if files with the prefix may be left, or if there were none.
 fn summary(prefix: &str, removal: Removal) -> Result<String, Failure> {
     let mut deleted = format!("deleted {}", counted(&removal));
@@ -148,8 +122,6 @@ fn summary(prefix: &str, removal: Removal) -> Result<String, Failure> {
 mod tests {
     use super::*;
     use dfs_client::ClientError;
-    use std::sync::mpsc;
-    use std::time::Duration;
 
     #[test]
     fn the_question_says_that_a_prefix_is_meant() {
@@ -157,24 +129,6 @@ mod tests {
         assert_eq!(asked, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
         let asked = question("a", &Removal { directories: 1, ..Removal::default() });
         assert_eq!(asked, "delete 0 files (0 B) and 1 directory whose names begin with \"a\"? [y/N] ");
-    }
-
-    #[test]
-    #[allow(clippy::disallowed_methods, reason = "a test outside of any node")]
-    fn others_can_write_to_standard_error_while_the_answer_is_awaited() {
-        let answered = ask("", |answer| {
-            let (sender, written) = mpsc::channel();
-            std::thread::spawn(move || sender.send(io::stderr().lock().flush().is_ok()));
-            answer.push('y');
-            written.recv_timeout(Duration::from_secs(10)).map(usize::from).map_err(io::Error::other)
-        });
-        assert!(answered.unwrap());
-    }
-
-    #[test]
-    fn only_a_clear_yes_is_a_yes() {
-        assert!(["y\n", "Y", " yes\n", "YES"].into_iter().all(is_yes));
-        assert!(!["", "\n", "n", "no", "yes please", "yy"].into_iter().any(is_yes));
     }
 
     #[test]

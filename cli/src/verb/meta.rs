@@ -1,6 +1,7 @@
 //! `meta`: adds and removes metadata nodes, and backs up and recovers the metadata.
 
 mod backup;
+mod discard;
 mod recover;
 
 use crate::connect::ClusterArgs;
@@ -65,6 +66,8 @@ enum MetaVerb {
     Backup(backup::BackupArgs),
     /// Recover the metadata after most metadata nodes have lost their disks
     Recover(recover::RecoverArgs),
+    /// Delete the chunks of files that a recovery has lost
+    DiscardUnknown(discard::DiscardArgs),
 }
 
 impl MetaArgs {
@@ -72,6 +75,7 @@ impl MetaArgs {
         match self.verb {
             MetaVerb::Backup(arguments) => arguments.run(),
             MetaVerb::Recover(arguments) => arguments.run(),
+            MetaVerb::DiscardUnknown(arguments) => arguments.run(),
             MetaVerb::Add { node, address, cluster } => {
                 check_role(node)?;
                 run_with_client(

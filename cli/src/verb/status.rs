@@ -333,6 +333,7 @@ fn json(summary: &ClusterSummary) -> Value {
         "open_uploads": summary.open_uploads,
         "restorable_bytes": summary.restorable_bytes,
         "pending_deletion_bytes": summary.pending_deletion_bytes,
+        "unknown_bytes": summary.unknown_bytes,
         "capacity_bytes": has_storage.then_some(summary.capacity_bytes),
         "available_bytes": has_storage.then_some(summary.available_bytes),
         "replication": summary.replication,

@@ -2,7 +2,7 @@
 
 use super::{Client, ClusterNodes};
 use crate::error::{ClientError, Subject};
-use dfs_core::id::NodeId;
+use dfs_core::id::{History, NodeId};
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::meta::ReceiptRecord;
 use dfs_core::name::FileName;
@@ -11,9 +11,9 @@ use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus, ClusterSummary,
-    CountCopies, Event, ExplainChunks, FileAtRisk, FileTarget, FindReceipts, ListEvents, ListNodes, NodeHealthHistory,
-    NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, Replication, SetNodeMode,
-    SetReplication, ShowReplication, ShowSettings,
+    CountCopies, DiscardUnknown, Event, ExplainChunks, FileAtRisk, FileTarget, FindReceipts, ListEvents, ListNodes,
+    NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, Replication,
+    SetNodeMode, SetReplication, ShowReplication, ShowSettings,
 };
 use futures_util::{TryStreamExt, stream};
 
@@ -86,6 +86,15 @@ impl Client {
     /// leader has changed or has written a new snapshot.
     pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
+    }
+
+    /// Gives up the chunks of files that recoveries of the metadata have lost. No backup can bring these files back
+    /// afterwards. `history` is that of [`Client::status`].
+    ///
+    /// # Errors
+    /// The metadata was recovered again since.
+    pub async fn discard_unknown_chunks(&self, history: History) -> Result<(), ClientError> {
+        self.0.leader.ask(&DiscardUnknown { history }, Subject::Cluster).await
     }
 
     /// Changes the mode of a storage node. Before a removal, [`Client::count_copies`] shows what depends on the node.

@@ -8,13 +8,14 @@ use super::group::PlacedNode;
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
 use super::{
-    attribute, directory, event, extent, membership, receipt, reclaim, removal, rename, replication, report, request,
-    resume, small_file, surplus, upload,
+    attribute, directory, event, extent, history, membership, receipt, reclaim, recovery, removal, rename, replication,
+    report, request, resume, small_file, surplus, upload,
 };
 use crate::checksum::Digest;
 use crate::id::{BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, StoreId, UploadNonce};
 use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::location::Location;
+use crate::position::{LeadershipId, LogPosition};
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
@@ -23,9 +24,9 @@ use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::membership::{DroppedCopies, InventoryRecord, LateReport, Receipt};
 use crate::wire::metadata::{
-    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles, Edit, Event,
-    FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory, Replication, ResumeUpload,
-    SetAttributes, SetNodeMode, SetReplication,
+    AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles,
+    DiscardUnknown, Edit, Event, FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory,
+    Replication, ResumeUpload, SetAttributes, SetNodeMode, SetReplication,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -109,6 +110,8 @@ commands! {
     StoreSmallFile => FileInfo,        small_file::store;
     SetNodeMode    => (),              membership::set_mode;
     SetReplication => Replication,     replication::set;
+    ConfirmPosition => bool,           history::confirm;
+    DiscardUnknown => bool,            recovery::discard_unknown;
     RecordEvents   => (),              event::record;
     SetAttributes  => (),              attribute::set;
 }
@@ -129,6 +132,15 @@ pub struct Initialise {
 /// no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick;
+
+/// Checks that the state has a position that a leader has given to a storage node. Returns false if it is an old copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmPosition {
+    /// The storage node.
+    pub node: NodeId,
+    /// The position. The leader has checked its signature.
+    pub position: LogPosition,
+}
 
 /// Adds to the log of decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -285,6 +297,8 @@ pub struct Entry {
     /// Cluster time by the clock of the leader that created the entry. The time of the state is the highest of all
     /// entries.
     pub time: ClusterTime,
+    /// The leadership that created the entry.
+    pub leadership: LeadershipId,
     /// The command that changes the state.
     pub command: Command,
 }
@@ -332,7 +346,7 @@ impl Command {
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
-            Command::ReclaimSpace(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            Command::ReclaimSpace(_) | Command::DiscardUnknown(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             _ => 1,
         };
         changes.max(1)
@@ -415,6 +429,8 @@ impl fmt::Display for Command {
             Command::SetAttributes(request) => {
                 write!(f, "set attributes of {:?} (request {})", request.target, request.request)
             }
+            Command::ConfirmPosition(ConfirmPosition { node, .. }) => write!(f, "confirm the position of node {node}"),
+            Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::ResumeUpload(request) => {
                 write!(f, "resume {:?} (nonce {})", request.name.as_str(), request.nonce)

@@ -7,6 +7,7 @@ use super::error::DamagedRecord;
 use super::key;
 use super::record::{Record, damaged};
 use crate::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
+use crate::position::LogPosition;
 use crate::repair::RecordedNeed;
 use crate::time::ClusterTime;
 use crate::token::TokenSecret;
@@ -67,6 +68,10 @@ pub enum StateRecord {
     Freed(u64, FreedContent),
     /// An event, by its number.
     Event(u64, Event),
+    /// The last position of an earlier leadership.
+    Leadership(LogPosition),
+    /// The content of an upload that a recovery has closed.
+    Abandoned(FreedContent),
 }
 
 /// Decodes one key and its value. Returns `None` if they belong to the Raft engine.
@@ -133,6 +138,8 @@ pub fn record(own: &[u8], value: &[u8]) -> Result<Option<StateRecord>, DamagedRe
             StateRecord::Removed(name.to_owned(), file)
         }
         key::FREED => StateRecord::Freed(key::parse_freed(own).ok_or_else(|| foreign(own))?, read(own, value)?),
+        key::LEADERSHIP => StateRecord::Leadership(read(own, value)?),
+        key::ABANDONED => StateRecord::Abandoned(read(own, value)?),
         key::EVENT => StateRecord::Event(number(own, rest)?, read(own, value)?),
         key::RECEIPT => StateRecord::Receipt(key::parse_receipt(own).ok_or_else(|| foreign(own))?, read(own, value)?),
         _ => return Err(foreign(own)),

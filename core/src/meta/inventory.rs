@@ -8,7 +8,7 @@
 //! - A recorded copy that is not on the disk must be replaced.
 //!
 //! Chunks with ids that this history of the metadata never gave out are kept. They belong to another history, which an
-//! operator may still want to recover.
+//! operator may still want to recover, until the operator gives them up.
 
 use super::error::StateError;
 use super::generation::StoreGenerations;
@@ -66,7 +66,7 @@ pub fn check_inventory(
             Verdict::ReadBack => checked.unverified.push(place),
             Verdict::Surplus => checked.surplus.push(place),
             Verdict::Garbage => checked.garbage.push(place),
-            Verdict::Unknown => checked.unknown += 1,
+            Verdict::Unknown => checked.unknown.push(place),
         }
     }
     Ok(checked)
@@ -102,7 +102,8 @@ impl Search<'_> {
             });
         };
         if record.random != blob.random {
-            return Ok(Verdict::Unknown);
+            let is_discarded = blob.file < self.counters.history.discarded_before;
+            return Ok(if is_discarded { Verdict::Garbage } else { Verdict::Unknown });
         }
         let is_open = match record.state {
             FileState::Open(_) => true,

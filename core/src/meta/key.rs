@@ -7,6 +7,7 @@
 
 use super::record::RemovedFile;
 use crate::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
+use crate::position::LeadershipId;
 use crate::repair::RecordedNeed;
 use crate::time::ClusterTime;
 use crate::wire::metadata::RemovalReason;
@@ -30,6 +31,8 @@ pub const REMOVED: u8 = 0x25;
 pub const FREED: u8 = 0x26;
 pub const REPAIR_NEED: u8 = 0x27;
 pub const EVENT: u8 = 0x28;
+pub const LEADERSHIP: u8 = 0x30;
+pub const ABANDONED: u8 = 0x31;
 
 /// The Raft engine uses the keys that start with this byte or a higher one.
 pub const ADAPTOR: u8 = 0xF0;
@@ -195,6 +198,16 @@ pub fn parse_repair_need(key: &[u8]) -> Option<(RecordedNeed, FileId, GroupIndex
     let need = [RecordedNeed::Copies, RecordedNeed::Checks].into_iter().find(|need| repair_needs(*need) == *start)?;
     let (file, group) = take_place(rest)?;
     Some((need, file, group))
+}
+
+/// Returns the key of the last position of a leadership.
+pub fn leadership(leadership: LeadershipId) -> Vec<u8> {
+    numbered(LEADERSHIP, leadership.0)
+}
+
+/// Returns the key of an upload that a recovery has closed.
+pub fn abandoned(file: FileId) -> Vec<u8> {
+    numbered(ABANDONED, file.0)
 }
 
 /// Returns the key of an event.

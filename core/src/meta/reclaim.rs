@@ -13,7 +13,8 @@
 //! waits for a backup of the metadata that has the content in this list. Otherwise, a recovery could bring back files
 //! whose chunks are deleted.
 //!
-//! Uploads that a recovery has closed are kept, because they may have been committed after the backup.
+//! Uploads that a recovery has closed are kept until an operator gives them up, because they may have been committed after
+//! the backup.
 
 use super::error::{MetadataError, StateError};
 use super::record::{
@@ -129,11 +130,17 @@ fn close_expired_uploads(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Re
             continue;
         }
         resume::close(tx, open, file)?;
-        let bytes = open.reported * u64::from(record.chunk_size.bytes());
-        free(tx, file, &record, open.groups, bytes);
+        let FreedContent { groups, bytes, .. } = uploaded_so_far(file, &record, open);
+        free(tx, file, &record, groups, bytes);
         is_closed = true;
     }
     Ok(is_closed)
+}
+
+/// Returns the content that an open upload has reported.
+pub(super) fn uploaded_so_far(file: FileId, record: &FileRecord, open: &OpenFile) -> FreedContent {
+    let bytes = open.reported * u64::from(record.chunk_size.bytes());
+    FreedContent { blob: record.blob(file), groups: open.groups, bytes }
 }
 
 /// Removes file versions that can no longer be restored. If `is_short` is true, others follow that were removed some time ago.
@@ -194,7 +201,7 @@ fn free_if_unused(tx: &mut Transaction<'_>, content: FileId) -> Result<(), Metad
 }
 
 /// Adds a content to the list of freed content. Without groups, it only loses its record.
-fn free(tx: &mut Transaction<'_>, file: FileId, record: &FileRecord, groups: u32, bytes: u64) {
+pub(super) fn free(tx: &mut Transaction<'_>, file: FileId, record: &FileRecord, groups: u32, bytes: u64) {
     if groups == 0 {
         tx.delete(key::file(file));
     } else {

@@ -33,7 +33,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The version byte of every record that this build writes.
-const VERSION: u8 = 8;
+const VERSION: u8 = 9;
 
 /// A record that can be stored at a key of the metadata state.
 pub trait Record: Serialize + DeserializeOwned {

@@ -2,15 +2,21 @@
 //!
 //! The restored state may lack the latest changes. Ids that were given out since must not be used again: storage nodes
 //! may have chunks under them. The changes are made while no metadata node runs, so they are not commands in the log.
+//!
+//! The chunks that the restored state does not know are kept until an operator gives them up ([`DiscardUnknown`]).
 
 use super::error::{MetadataError, StateError};
-use super::record::{ClusterRecord, FileRecord, FileState, NodeRecord, read, read_referred};
+use super::record::{ClusterRecord, FileRecord, FileState, FreedContent, NodeRecord, Record, read, read_referred};
 use super::transaction::Transaction;
 use super::view::{StateReader, scan_table};
-use super::{Changes, all_nodes, key};
+use super::{Changes, RecordEvents, all_nodes, event, key, reclaim};
 use crate::id::{BootId, DirectoryId, FileId, History, Incarnation};
-use crate::time::ClusterTime;
+use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
+use crate::refusal::Refusal;
+use crate::time::{ClusterTime, WallTime};
 use crate::token::TokenSecret;
+use crate::unit::count;
+use crate::wire::metadata::{DiscardUnknown, Event};
 use std::time::Duration;
 
 /// Minimum number of ids that a recovery skips.
@@ -27,11 +33,16 @@ const SKIPPED_INCARNATIONS: u64 = 1000;
 const UPLOADS_AT_ONCE: usize = 256;
 
 /// Returns the changes that begin a new history: they skip ids and cluster time that may have been used since the state
-/// was saved, and replace the secret of the tokens.
+/// was saved, and replace the secret of the tokens. `now` is the time of the event that records the recovery.
 ///
 /// # Errors
-/// [`Refusal::Unavailable`](crate::refusal::Refusal::Unavailable) if the state belongs to no cluster.
-pub fn begin_history(view: &dyn StateReader, history: History, secret: TokenSecret) -> Result<Changes, MetadataError> {
+/// [`Refusal::Unavailable`] if the state belongs to no cluster.
+pub fn begin_history(
+    view: &dyn StateReader,
+    history: History,
+    secret: TokenSecret,
+    now: WallTime,
+) -> Result<Changes, MetadataError> {
     let mut tx = Transaction::open(view)?;
     let mut record = tx.cluster()?;
     let counters = &mut tx.counters;
@@ -47,7 +58,10 @@ pub fn begin_history(view: &dyn StateReader, history: History, secret: TokenSecr
     counters.next_freed = next(counters.next_freed);
     counters.time = counters.time.plus(SKIPPED_TIME).max(ClusterTime(history.number() * 1000));
     counters.forgotten_before = counters.time;
-    record.skipped.push(first..counters.next_file);
+    // An old copy may have run for a long time before it was noticed, and have let the reservations of lost files expire.
+    let was_outdated = counters.history.outdated_by.take().is_some();
+    record.skipped.push(if was_outdated { FileId(0) } else { first }..counters.next_file);
+    counters.history.discarded_before = FileId(0);
     record.cluster.history = history;
     record.skipped_time.push(last_time..counters.time);
     tx.put::<ClusterRecord>(key::CLUSTER.to_vec(), &record);
@@ -58,6 +72,11 @@ pub fn begin_history(view: &dyn StateReader, history: History, secret: TokenSecr
         let (boot, incarnation) = (BootId(!node.boot.0), Incarnation(node.incarnation.0 + SKIPPED_INCARNATIONS));
         tx.put(key::node(node.node), &NodeRecord { boot, incarnation, ..node });
     }
+    let files = count(tx.counters.files, "file", "files");
+    let text =
+        format!("the metadata was recovered with {files}, as history {}; later changes are lost", history.number());
+    let events = vec![Event { at: now, kind: "recovery".to_owned(), node: None, text }];
+    event::record(&mut tx, &RecordEvents { events })?;
     Ok(tx.into_changes())
 }
 
@@ -79,6 +98,9 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
     for (nonce, _) in uploads {
         if let Some(file) = read::<FileId>(view, &nonce)? {
             let record: FileRecord = read_referred(view, &key::file(file))?;
+            if let FileState::Open(open) = &record.state {
+                tx.put(key::abandoned(file), &reclaim::uploaded_so_far(file, &record, open));
+            }
             tx.put(key::file(file), &FileRecord { state: FileState::Abandoned, ..record });
             tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
         }
@@ -86,4 +108,23 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
     }
     names.into_iter().for_each(|(name, _)| tx.delete(name));
     Ok(Some(tx.into_changes()))
+}
+
+/// Gives up the chunks of other histories, and frees some of the uploads that recoveries have closed. Returns true if the
+/// command must be repeated, because there may be more of these uploads.
+pub(super) fn discard_unknown(tx: &mut Transaction<'_>, command: &DiscardUnknown) -> Result<bool, MetadataError> {
+    let record = tx.cluster()?;
+    if record.cluster.history != command.history {
+        return Err(Refusal::OldHistory.into());
+    }
+    tx.put(key::CLUSTER.to_vec(), &ClusterRecord { skipped: Vec::new(), ..record });
+    tx.counters.history.discarded_before = tx.counters.next_file;
+    let uploads = scan_table(&tx.state, key::ABANDONED, None, FREED_VERSIONS_PER_ENTRY_MAX)?;
+    for (own, value) in &uploads {
+        let FreedContent { blob, groups, bytes } = FreedContent::from_bytes(own, value).map_err(StateError::from)?;
+        let record: FileRecord = read_referred(&tx.state, &key::file(blob.file))?;
+        reclaim::free(tx, blob.file, &record, groups, bytes);
+        tx.delete(own.clone());
+    }
+    Ok(uploads.len() == FREED_VERSIONS_PER_ENTRY_MAX)
 }

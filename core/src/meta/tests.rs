@@ -9,6 +9,7 @@ mod edit;
 mod extent;
 mod group_facts;
 mod group_index;
+mod history;
 mod inventory;
 mod level;
 mod listing;
@@ -36,6 +37,7 @@ use crate::id::{
     UploadNonce,
 };
 use crate::name::FileName;
+use crate::position::LeadershipId;
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::{ClusterTime, WallTime};
@@ -111,6 +113,7 @@ pub struct Machine {
     pub state: Memory,
     pub log: Vec<Entry>,
     pub now: u64,
+    pub leadership: LeadershipId,
 }
 
 /// Returns the time for which deleted and replaced files can be restored, in milliseconds.
@@ -132,11 +135,11 @@ impl Machine {
 
     /// Applies the next entry. A refused entry must change only what a tick changes.
     pub fn execute(&mut self, command: Command) -> Result<Outcome, Refusal> {
-        let entry = Entry { time: ClusterTime(self.now), command };
+        let entry = Entry { leadership: self.leadership, time: ClusterTime(self.now), command };
         entry.check_size().unwrap();
         let change = apply(&self.state, &entry).unwrap();
         if change.outcome.is_err() {
-            let tick = Entry { time: entry.time, command: Tick.into() };
+            let tick = Entry { leadership: self.leadership, time: entry.time, command: Tick.into() };
             assert_eq!(change.changes, apply(&self.state, &tick).unwrap().changes, "{entry} was refused");
         }
         self.log.push(entry);

@@ -1,5 +1,6 @@
 //! Counters and totals of the whole cluster, in one record.
 
+use super::history::HistoryProgress;
 use crate::id::{DirectoryId, FileId};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,8 @@ use std::ops::Range;
 pub struct Counters {
     /// Cluster time: the highest time of all applied log entries.
     pub time: ClusterTime,
+    /// How far the history of the metadata has come.
+    pub history: HistoryProgress,
     /// The id that the next new file version gets.
     pub next_file: FileId,
     /// The id that the next new directory gets.
@@ -88,6 +91,7 @@ impl Default for Counters {
     fn default() -> Self {
         Counters {
             time: ClusterTime::default(),
+            history: HistoryProgress::default(),
             next_file: FileId(1),
             next_directory: DirectoryId(DirectoryId::ROOT.0 + 1),
             files: 0,

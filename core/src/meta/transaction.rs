@@ -127,6 +127,11 @@ impl<'v> Transaction<'v> {
         directory
     }
 
+    /// Returns true if this transaction has made other changes than `earlier`, a clone of it.
+    pub fn differs_from(&self, earlier: &Transaction<'_>) -> bool {
+        self.counters != earlier.counters || !self.state.has_same_changes(&earlier.state)
+    }
+
     /// Returns all changes of the transaction, in key order.
     pub fn into_changes(mut self) -> Changes {
         if self.counters != self.stored {

@@ -66,6 +66,11 @@ impl<'v> StateOverlay<'v> {
         self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
     }
 
+    /// Returns true if both overlays have the same changes.
+    pub(super) fn has_same_changes(&self, other: &StateOverlay<'_>) -> bool {
+        self.changes == other.changes
+    }
+
     /// Sets the value of a key.
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.changes.insert(key, Some(value));

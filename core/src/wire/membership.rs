@@ -6,12 +6,12 @@
 use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
-use crate::id::{BlobId, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::id::{BlobId, BootId, ChunkId, ClusterIdentity, Epoch, FileId, Incarnation, NodeId, StoreId};
 use crate::location::Location;
 use crate::settings::ClusterSettings;
 use crate::slowness::SlowPeer;
 use crate::time::ClusterTime;
-use crate::token::{CopyProof, StoreKey, Token};
+use crate::token::{CopyProof, SignedPosition, StoreKey, Token};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -26,6 +26,8 @@ pub struct Register {
     pub may_replace: bool,
     /// The cluster that the data directory belongs to; absent if the directory is new.
     pub cluster: Option<ClusterIdentity>,
+    /// The newest position of the metadata that a leader has given to the node, if any.
+    pub position: Option<SignedPosition>,
     /// The address at which others reach the node.
     pub address: SocketAddr,
     /// The current load of the node.
@@ -54,6 +56,8 @@ pub struct Registered {
 pub struct Heartbeat {
     /// The incarnation (number of the process start) of the node that sends the heartbeat.
     pub incarnation: Incarnation,
+    /// The newest position of the metadata that a leader has given to the node, if any.
+    pub position: Option<SignedPosition>,
     /// The current load of the node.
     pub load: StorageLoad,
     /// The reports of the node, at most [`crate::limit::REPORTS_PER_HEARTBEAT_MAX`]. Others wait for the next
@@ -122,6 +126,10 @@ pub struct LateReport {
 pub struct HeartbeatReply {
     /// The current cluster time.
     pub cluster_time: ClusterTime,
+    /// The committed position of the metadata. The node keeps it, and shows it with its next requests.
+    pub position: SignedPosition,
+    /// Changes when an operator gives up the chunks of other histories. The node then takes an inventory.
+    pub discarded_before: FileId,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
     /// Number of reports in the heartbeat that the leader has accepted, counted from the first. The node sends the
@@ -185,8 +193,8 @@ pub struct CheckedInventory {
     pub unverified: Vec<u32>,
     /// The copies that the metadata counts on this node, but that are not in `records`.
     pub missing: Vec<InventoryRecord>,
-    /// Number of chunks that may belong to files of another history of the metadata. They are kept.
-    pub unknown: u32,
+    /// The indexes in `records` of the chunks that may belong to files of another history of the metadata. They are kept.
+    pub unknown: Vec<u32>,
     /// True if a later inventory can find more, because the leader could not look for surplus copies, or small files may still be
     /// stored with some of the chunks.
     pub is_partial: bool,

@@ -63,6 +63,7 @@ crate::requests! {
         40 explain_chunks  ExplainChunks   => ExplainedChunks  [Client, Metadata];
         41 find_entry      FindEntry       => Option<ListEntry> [Client, Metadata];
         42 set_attributes  SetAttributes   => ()               [Client, Metadata];
+        43 discard_unknown DiscardUnknown  => ()               [Admin, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -310,6 +310,7 @@ async fn a_process_that_another_has_replaced_ends() {
     let to = Destination { address: cluster.metadata, role: Role::Metadata, node: None };
     let (store, address) = (known.store, known.address.address);
     let register = Register {
+        position: None,
         location: Default::default(),
         boot: BootId(1),
         store,

@@ -50,6 +50,14 @@ impl Member {
         Ok(())
     }
 
+    /// Returns the metrics of the node, or nothing if it does not run.
+    pub async fn metrics(&self) -> String {
+        match &self.node {
+            Some(node) => node.metrics().await,
+            None => String::new(),
+        }
+    }
+
     fn boot(&mut self) -> Environment {
         let life = self.machine.boot();
         let identity = self.identity.clone();

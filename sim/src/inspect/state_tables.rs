@@ -100,6 +100,7 @@ impl StateTables {
     fn set(&mut self, key: &[u8], value: &[u8], exists: bool) -> Result<(), StateError> {
         match record(key, value)? {
             None | Some(StateRecord::TokenSecret(_) | StateRecord::Event(..)) => {}
+            Some(StateRecord::Leadership(_) | StateRecord::Abandoned(_)) => {}
             Some(StateRecord::Cluster(cluster)) => self.skipped = if exists { cluster.skipped } else { Vec::new() },
             Some(StateRecord::Counters(counters)) => {
                 self.counters = if exists { counters } else { Counters::default() };

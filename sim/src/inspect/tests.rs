@@ -189,7 +189,7 @@ fn only_changed_pairs_of_a_state_are_read() {
     let (mut reader, mut entries) = (TableReader::default(), 0);
     let mut apply = |command: Command| {
         entries += 1;
-        let entry = Entry { time: ClusterTime(entries), command };
+        let entry = Entry { leadership: Default::default(), time: ClusterTime(entries), command };
         let change = meta::apply(&StoreView(&*store.snapshot()), &entry).unwrap();
         assert!(change.outcome.is_ok(), "{:?}", change.outcome);
         let mut batch = Batch::new();

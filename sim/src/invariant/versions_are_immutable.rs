@@ -72,8 +72,10 @@ impl Version {
             VersionStage::Removed(_) => {
                 [before.stage, VersionStage::Expired, VersionStage::Freed].contains(&self.stage)
             }
-            VersionStage::Appended | VersionStage::Expired => [before.stage, VersionStage::Freed].contains(&self.stage),
-            VersionStage::Abandoned | VersionStage::Freed => self.stage == before.stage,
+            VersionStage::Appended | VersionStage::Expired | VersionStage::Abandoned => {
+                [before.stage, VersionStage::Freed].contains(&self.stage)
+            }
+            VersionStage::Freed => self.stage == before.stage,
         };
         let has_grown = self.extents > before.extents;
         let valid_size = self.size.is_none() || before.size.is_none() || self.size == before.size || has_grown;

@@ -13,6 +13,8 @@ use crate::engine::disk::Disk;
 use crate::engine::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex as Index, Epoch, FileId, StoreId};
+use dfs_core::token::SignedPosition;
+use dfs_core::wire;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,6 +30,7 @@ const HOLE_TABLE: u8 = 3;
 const FREED_KEY: [u8; 1] = [4];
 const SCRUBBED_KEY: [u8; 1] = [5];
 const SEGMENT_TABLE: u8 = 6;
+const LOG_POSITION_KEY: [u8; 1] = [16];
 const KEY_BYTES: usize = 25;
 const LOCATION_BYTES: usize = 68;
 
@@ -300,6 +303,18 @@ impl ChunkIndex {
         let mut batch = Batch::new();
         batch.put(FREED_KEY, before.to_le_bytes());
         self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Returns the position that was saved with [`ChunkIndex::save_log_position`], if any.
+    pub fn log_position(&self) -> Result<Option<SignedPosition>, KeyValueError> {
+        self.pairs.get(&LOG_POSITION_KEY)?.map(|value| wire::decode(&value).map_err(|_| damaged())).transpose()
+    }
+
+    /// Durably saves the newest known position of the metadata.
+    pub fn save_log_position(&self, position: SignedPosition) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(LOG_POSITION_KEY, wire::encode(&position));
+        self.pairs.commit(batch, Durability::Synced)
     }
 
     /// Returns the number and size of all records in the chunk store.

@@ -8,6 +8,7 @@ use super::{ChunkStore, StoreError, scope_blocking};
 use crate::engine::key_value::KeyValueError;
 use dfs_core::checksum::Digest;
 use dfs_core::id::BlobId;
+use dfs_core::token::SignedPosition;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -193,6 +194,22 @@ impl ChunkStore {
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
         self.save(move |index| index.save_scrubbed(last)).await
+    }
+
+    /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn log_position(&self) -> Result<Option<SignedPosition>, StoreError> {
+        self.look_up(|shared| shared.index.log_position()).await
+    }
+
+    /// Durably saves the position that [`ChunkStore::log_position`] returns.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
+    pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
+        self.save(move |index| index.save_log_position(position)).await
     }
 
     /// Reads the index.

@@ -350,6 +350,7 @@ impl SharedStore {
             pending_copies: 0,
             backup_age_ms: None,
             unknown_chunks: 0,
+            unknown_bytes: 0,
             certificate_expires: None,
         }
     }

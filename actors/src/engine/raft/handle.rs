@@ -1,5 +1,6 @@
 //! The handle to the running Raft engine.
 
+mod history;
 mod read;
 
 use super::agreement::KnownDigests;
@@ -126,12 +127,12 @@ pub enum InitialiseError {
 }
 
 impl RunningEngine {
-    pub(super) fn start(parts: EngineParts, log: LogRelease) -> RaftHandle {
+    pub(super) fn start(parts: EngineParts, log: LogRelease, clock: ClusterClock) -> RaftHandle {
         let EngineParts { scope, raft, machine, member, address, seeds, peers, addresses, elections } = parts;
         let metrics = raft.metrics();
         let present = RaftState::new(&metrics.borrow_watched(), machine.summary().borrow().clone(), None);
         let (sender, states) = watch::channel(present);
-        let clock = Arc::new(ClusterClock::default());
+        let clock = Arc::new(clock);
         let watching = watch_raft(metrics, raft.server_metrics(), machine.clone(), clock.clone(), sender);
         let (elections, log) = (Arc::new(elections), Arc::new(log));
         let electing = elections.clone().run(raft.clone(), member, log.clone(), Duration::from_millis(LEASE_MS));
@@ -182,7 +183,8 @@ impl RaftHandle {
         let entry = {
             let state = self.0.states.borrow();
             self.check_leads(&state)?;
-            Entry { time: self.0.clock.read(state.term, state.cluster_time), command: command.into() }
+            let time = self.0.clock.read(state.term, state.cluster_time);
+            Entry { time, leadership: self.0.clock.leadership(state.term), command: command.into() }
         };
         entry.check_size()?;
         self.check_quorum()?;

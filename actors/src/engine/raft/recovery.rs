@@ -15,19 +15,23 @@ use super::wire::Introduction;
 use super::{RaftOpenError, members, open_directory};
 use crate::engine::disk::{Disk, DiskFile};
 use crate::engine::key_value::KeyValueStores;
-use dfs_core::id::{History, NodeId, NodeName};
+use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
-use dfs_core::meta;
+use dfs_core::meta::{self, NodeRecord};
 use dfs_core::token::TokenSecret;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::{DescribeNode, NodeMode};
 use dfs_transport::address::HostAddress;
-use dfs_transport::peers::Peers;
+use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::World;
+use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Exists while a recovery is in progress, and after one was interrupted.
 const MARKER: &str = "raft/recovering";
@@ -35,6 +39,9 @@ const MARKER: &str = "raft/recovering";
 /// ones, which must not be mistaken for those of the recovered cluster.
 const SKIPPED_TERMS: u64 = 1 << 20;
 const SKIPPED_ENTRIES: u64 = 1 << 30;
+/// How many storage nodes are asked for their history at once, and how long each may take.
+const ASKED_AT_ONCE: usize = 512;
+const ASK_WITHIN: Duration = Duration::from_secs(3);
 /// The marker's content if the recovery continues with the node's own metadata, and if it restores a backup.
 const OWN: u8 = b'O';
 const RESTORE: u8 = b'R';
@@ -85,6 +92,9 @@ pub struct RecoveredState {
     pub others: Vec<NodeAddress>,
     /// True if the node's Raft log was damaged, so that its latest changes may be missing.
     pub log_damaged: bool,
+    /// Number of storage nodes that did not report their history. They refuse the recovered metadata if they know a recovery
+    /// on a machine whose clock was ahead.
+    pub silent_storage: usize,
 }
 
 /// Why the metadata cannot be recovered.
@@ -183,20 +193,25 @@ impl RecoverRaft<'_> {
             return Err(RecoveryError::Nothing);
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
+        let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
         drop(view);
         let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
         let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
         let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
-        let recovered = RecoveredState {
+        let mut recovered = RecoveredState {
             // A dry run does not apply the log.
             last: logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
             files: counters.files,
             uploads: counters.open_uploads,
             others: addresses.collect(),
             log_damaged,
+            silent_storage: 0,
         };
         if !matches!(source, RecoverySource::DryRun) {
-            let history = cluster.history.next(self.world.wall_clock.now(), self.world.entropy.number());
+            let storage: Vec<NodeRecord> = storage.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
+            let seen = self.histories_of(&storage, cluster.id).await;
+            recovered.silent_storage = storage.len() - seen.len();
+            let history = cluster.history.next(seen, self.world.wall_clock.now(), self.world.entropy.number());
             self.begin_history(&machine, history, last, others).await?;
         }
         drop(machine.close());
@@ -262,6 +277,21 @@ impl RecoverRaft<'_> {
         if silent.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent)) }
     }
 
+    /// Returns the history of each of these storage nodes that responds.
+    async fn histories_of(&self, nodes: &[NodeRecord], cluster: ClusterId) -> Vec<History> {
+        let mut histories = Vec::new();
+        for nodes in nodes.chunks(ASKED_AT_ONCE) {
+            let deadline = Instant::now() + ASK_WITHIN;
+            let ask = async |node: &NodeRecord| {
+                let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+                let described = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
+                described.ok()?.cluster.filter(|known| known.id == cluster).map(|known| known.history)
+            };
+            histories.extend(join_all(nodes.iter().map(ask)).await.into_iter().flatten());
+        }
+        histories
+    }
+
     /// Fills the empty state from a backup.
     async fn restore(&self, machine: &StateMachine, file: Arc<dyn DiskFile>) -> Result<(), RecoveryError> {
         let backup = Arc::new(Backup::open(file)?);
@@ -295,7 +325,8 @@ impl RecoverRaft<'_> {
         let members = Membership::new(vec![BTreeSet::from([me])], members).map_err(io::Error::other)?;
         let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
-        machine.begin_history(history, TokenSecret(self.world.entropy.bytes()), entry, members).await?;
+        let secret = TokenSecret(self.world.entropy.bytes());
+        machine.begin_history(history, secret, self.world.wall_clock.now(), entry, members).await?;
         let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), number, Some(entry)).await;
         log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, me)).await?;
         let disk = self.disk.clone();

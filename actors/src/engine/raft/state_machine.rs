@@ -33,7 +33,7 @@ use super::view::{StateView, StoreView};
 use crate::engine::disk::Disk;
 use crate::engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
 use dfs_core::id::ClusterIdentity;
-use dfs_core::meta::{self, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
+use dfs_core::meta::{self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::world::{Lane, Scope};
@@ -69,6 +69,8 @@ pub(super) struct StateSummary {
     pub digest: u64,
     /// The cluster time, a replicated clock.
     pub time: ClusterTime,
+    /// How far the history of the metadata has come.
+    pub history: HistoryProgress,
     /// The identity of the cluster, or `None` if the cluster is not initialised.
     pub cluster: Option<ClusterIdentity>,
     /// The cluster-wide settings, or `None` if the cluster is not initialised.
@@ -141,6 +143,11 @@ impl StateMachine {
     /// Returns the registered storage nodes.
     pub(super) fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.0.summary.borrow().storage_nodes.clone()
+    }
+
+    /// Returns how far the history of the metadata has come.
+    pub(super) fn history(&self) -> HistoryProgress {
+        self.0.summary.borrow().history
     }
 
     /// Returns the number of jobs that wait for the worker thread.
@@ -316,7 +323,15 @@ fn apply(
 /// state.
 fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> Result<StateSummary, StateError> {
     let (cluster, settings) = meta::cluster(view)?.unzip();
-    Ok(StateSummary { time: meta::time(view)?, cluster, settings, storage_nodes, ..StateSummary::default() })
+    let counters = meta::counters(view)?;
+    Ok(StateSummary {
+        time: counters.time,
+        history: counters.history,
+        cluster,
+        settings,
+        storage_nodes,
+        ..StateSummary::default()
+    })
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

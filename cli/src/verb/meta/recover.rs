@@ -18,12 +18,14 @@ Examples:
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3 --from /srv/dfs/storage-2/backups
 
-Use this only if most metadata nodes have lost their disks for good. Otherwise start them again: the cluster continues when a majority is there.
+Use this only if most metadata nodes have lost their disks for good, or if `dfs-cli status` says that the metadata is an old copy. Otherwise start them again: the cluster continues when a majority is there.
 
 1. Stop all metadata nodes.
 2. Run --dry-run on each node that has kept its disk.
 3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, restore it with --from.
 4. Otherwise recover the node with the highest term; among equals, the one with the highest log entry. Name the others with --lost.
+
+If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the newest backup or disk from before the copy was put back.
 
 Changes that the node or the backup does not have are lost, so keep the other disks until you have checked the result.";
 
@@ -99,7 +101,7 @@ fn show(found: &RecoveredState, node: NodeName) {
 }
 
 fn report(recovered: &RecoveredState, node: NodeName) {
-    let RecoveredState { last, files, uploads, others, log_damaged } = recovered;
+    let RecoveredState { last, files, uploads, others, log_damaged, silent_storage } = recovered;
     note(format_args!("recovered {} as of log entry {}", count(*files, "file", "files"), last.index));
     note(
         "changes after this entry are lost: newer files are missing, and files that were deleted or moved since are back",
@@ -109,6 +111,10 @@ fn report(recovered: &RecoveredState, node: NodeName) {
     }
     if *uploads > 0 {
         note(format_args!("{} must start again", count(*uploads, "interrupted upload", "interrupted uploads")));
+    }
+    if *silent_storage > 0 {
+        let silent = count(*silent_storage as u64, "storage node", "storage nodes");
+        note(format_args!("{silent} did not respond; check with `dfs-cli status` that all accept this recovery"));
     }
     let others: Vec<String> = others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
     note(format_args!("now start {node}"));

@@ -64,7 +64,8 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     let (mut machine, mut file) = with_file();
     for offset in 0..100 {
         let commit = stage(&mut machine, overwrite(&file, 2 * offset..2 * offset + 1));
-        let entry = Entry { time: ClusterTime(machine.now), command: commit.clone().into() };
+        let entry =
+            Entry { leadership: Default::default(), time: ClusterTime(machine.now), command: commit.clone().into() };
         assert!(apply(&machine.state, &entry).unwrap().changes.len() < 15);
         file = machine.apply(commit).unwrap();
     }

@@ -15,7 +15,7 @@ fn judge(machine: &Machine, chunks: &[(FileId, u32, u32)]) -> String {
     let judge = |(file, index, epoch): &(FileId, u32, u32)| {
         let record = InventoryRecord { chunk: chunk_id(*file, ChunkIndex(*index)), epoch: Epoch(*epoch) };
         let checked = check(machine, record);
-        match (checked.garbage.len(), checked.unknown) {
+        match (checked.garbage.len(), checked.unknown.len()) {
             (0, 0) => '+',
             (1, 0) => '-',
             (0, 1) => '?',
@@ -59,5 +59,13 @@ fn chunks_of_another_history_are_kept() {
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "??+-");
     let other = BlobId { file: new, random: RANDOM - 1 };
     let record = InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
-    assert_eq!(check(&machine, record).unknown, 1);
+    assert_eq!(check(&machine, record).unknown, [0]);
+
+    let history = cluster(&machine.state).unwrap().unwrap().0.history;
+    assert_eq!(machine.apply(DiscardUnknown { history: Default::default() }), Err(Refusal::OldHistory));
+    assert_eq!(machine.apply(DiscardUnknown { history }), Ok(false));
+    machine.apply(ReclaimSpace::default()).unwrap();
+    machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap();
+    assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1)]), "--+");
+    assert_eq!(check(&machine, record).garbage, [0]);
 }

@@ -279,6 +279,8 @@ fn expected(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
         | Command::SetNodeMode(_)
         | Command::SetReplication(_)
         | Command::RecordEvents(_)
+        | Command::ConfirmPosition(_)
+        | Command::DiscardUnknown(_)
         | Command::SetAttributes(_) => {
             unreachable!("the histories have no such command")
         }

@@ -223,6 +223,6 @@ fn an_entry_full_of_receipts_fits_the_log() {
     let receipt = Receipt { mark, epoch: Epoch(u32::MAX), ..receipt };
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];
     let command = RecordReceipts { reporter: NodeId(u64::MAX), incarnation: Incarnation(1), receipts };
-    let entry = Entry { time: ClusterTime(u64::MAX), command: command.into() };
+    let entry = Entry { leadership: Default::default(), time: ClusterTime(u64::MAX), command: command.into() };
     assert!(wire::encode(&entry).len() < COMMAND_BYTES_MAX);
 }

@@ -6,8 +6,8 @@ use crate::meta::recovery::{begin_history, close_uploads};
 
 /// Recovers the state at a time in seconds. Returns the number of steps in which its uploads were closed.
 pub fn recover(machine: &mut Machine, at: u64) -> usize {
-    let history = History::default().next(WallTime(at * 1000), 7);
-    machine.state.write(begin_history(&machine.state, history, TokenSecret([9; 32])).unwrap());
+    let history = History::default().next([], WallTime(at * 1000), 7);
+    machine.state.write(begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(at * 1000)).unwrap());
     let mut steps = 0;
     while let Some(changes) = close_uploads(&machine.state).unwrap() {
         machine.state.write(changes);
@@ -90,4 +90,22 @@ fn no_copy_is_verified_after_a_recovery() {
         machine.register(node, u128::from(node), u128::from(node)).unwrap();
     }
     assert_eq!(super::receipts::holders(&machine, file), [(1, 1, 0), (2, 1, 0), (3, 1, 0)]);
+}
+
+#[test]
+fn a_recovery_outranks_the_histories_of_other_nodes_whatever_the_clock_says() {
+    let (now, first) = (WallTime(1_800_000_000_000), History::default());
+    let ahead = first.next([], WallTime(now.0 + 86_400_000), 7);
+    assert!(first.next([first, ahead], now, 0).number() > ahead.number());
+    assert_eq!(first.next([History(u64::MAX)], now, 0).number(), 1_800_000_000, "a forged history is ignored");
+}
+
+#[test]
+fn a_recovery_is_an_event() {
+    let mut machine = Machine::with_nodes(3);
+    machine.upload("file", 1);
+    recover(&mut machine, 1_800_000_000);
+    let (_, event) = events(&machine.state, 0).unwrap().pop().unwrap();
+    assert_eq!((event.kind.as_str(), event.at), ("recovery", WallTime(1_800_000_000_000)));
+    assert!(event.text.contains("recovered with 1 file"), "{}", event.text);
 }

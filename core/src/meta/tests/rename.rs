@@ -53,7 +53,7 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
         machine.state.scan_limit_max.set(0);
         let (request, first_tried) = (RequestId(1), ClusterTime(0));
         let command = MoveName { replaces: false, request, first_tried, from: name("a/b"), to: name("c/d") }.into();
-        let entry = Entry { time: ClusterTime(0), command };
+        let entry = Entry { leadership: Default::default(), time: ClusterTime(0), command };
         let change = apply(&machine.state, &entry).unwrap();
         change.outcome.unwrap();
         (change.changes.len(), machine.state.gets.get(), machine.state.scan_limit_max.get())

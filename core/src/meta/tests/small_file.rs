@@ -133,12 +133,12 @@ fn a_recovery_keeps_the_chunks_of_files_that_were_stored_after_the_backup() {
     let lost = FileId(file.0 + 1);
     machine.apply(small(&machine, lost, "lost")).unwrap();
     recover(&mut restored, 0);
-    assert_eq!(judged(&restored, lost).unknown, 1);
-    assert_eq!(judged(&restored, file).unknown, 0);
+    assert_eq!(judged(&restored, lost).unknown.len(), 1);
+    assert_eq!(judged(&restored, file).unknown.len(), 0);
     assert_eq!(restored.apply(small(&machine, lost, "lost")), Err(Refusal::TokenExpired));
     restored.now = time(&restored.state).unwrap().0 + 2 * RESERVED_IDS_MS;
     restored.apply(Tick).unwrap();
-    assert_eq!(judged(&restored, lost).unknown, 1);
+    assert_eq!(judged(&restored, lost).unknown.len(), 1);
 }
 
 #[test]

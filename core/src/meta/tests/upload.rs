@@ -220,8 +220,14 @@ fn a_request_with_too_many_reports_is_malformed() {
 fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
     let reports = vec![report(0, 1, vec![chunk(0, 1, 0, &[u64::MAX; 30_000])])];
     let command = commit_request(FileId(1), 1, 1, reports).into();
-    assert_eq!(Entry { time: ClusterTime(0), command }.check_size(), Err(Refusal::TooLarge));
-    assert_eq!(Entry { time: ClusterTime(0), command: Tick.into() }.check_size(), Ok(()));
+    assert_eq!(
+        Entry { leadership: Default::default(), time: ClusterTime(0), command }.check_size(),
+        Err(Refusal::TooLarge)
+    );
+    assert_eq!(
+        Entry { leadership: Default::default(), time: ClusterTime(0), command: Tick.into() }.check_size(),
+        Ok(())
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Backups of the metadata, which the leader sends in pages.
+//! Backups of the metadata, which the leader sends in pages, and the end of a recovery.
 
+use crate::id::History;
 use serde::{Deserialize, Serialize};
 
 /// Requests the next part of a backup of the metadata.
@@ -29,4 +30,12 @@ pub struct BackupPage {
     pub bytes: Vec<u8>,
     /// The position of the next part; absent if the backup is complete.
     pub next: Option<BackupPosition>,
+}
+
+/// Gives up the chunks that belong to other histories of the metadata. Storage nodes then delete them, so that no backup
+/// can bring their files back. Repeating the request does no harm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscardUnknown {
+    /// The current history. The request is refused if there has been another recovery since.
+    pub history: History,
 }

@@ -2,7 +2,7 @@
 
 use super::NodeMode;
 use crate::health::Problem;
-use crate::id::{ClusterId, ClusterIdentity, Incarnation, NodeId, RequestId, Role, StoreId};
+use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, RequestId, Role, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
@@ -173,6 +173,8 @@ pub struct StorageLoad {
     pub backup_age_ms: Option<u64>,
     /// Number of chunks on the node that belong to an earlier history of the metadata. They are kept.
     pub unknown_chunks: u64,
+    /// Bytes on disk that these chunks use.
+    pub unknown_bytes: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: Option<WallTime>,
     /// Number of damaged chunks and failed reads since the start of the node.
@@ -205,6 +207,8 @@ pub struct ClusterStatus {}
 pub struct ClusterSummary {
     /// The id of the cluster.
     pub cluster: ClusterId,
+    /// The history of the metadata, which changes with each recovery.
+    pub history: History,
     /// Everything that is wrong with the cluster, worst first.
     pub problems: Vec<Problem>,
     /// The leader of the metadata cluster.
@@ -232,6 +236,10 @@ pub struct ClusterSummary {
     /// Total size of the content that no file uses any more and that storage nodes have not deleted yet, in bytes and
     /// without replication.
     pub pending_deletion_bytes: u64,
+    /// Number of replicas on live storage nodes that belong to other histories of the metadata, as far as the nodes have looked.
+    pub unknown_chunks: u64,
+    /// Bytes on disk that these replicas use.
+    pub unknown_bytes: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u32,
     /// Number of storage nodes that are alive.
@@ -317,6 +325,8 @@ pub struct NodeDescription {
     pub role: Role,
     /// The id of the node among the nodes of its role.
     pub node: NodeId,
+    /// The cluster that the node belongs to, and the newest history that it knows; absent if it has not joined.
+    pub cluster: Option<ClusterIdentity>,
     /// The software version of the node.
     pub build: String,
     /// True if the node is ready for requests: a metadata node must know the leader, and a storage node must be

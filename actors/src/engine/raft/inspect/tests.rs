@@ -46,7 +46,7 @@ impl Site {
 }
 
 fn entry(term: u64, index: u64, command: impl Into<Command>) -> LogEntry {
-    let entry = Entry { time: ClusterTime(index), command: command.into() };
+    let entry = Entry { leadership: Default::default(), time: ClusterTime(index), command: command.into() };
     LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
 }
 

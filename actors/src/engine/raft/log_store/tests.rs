@@ -52,7 +52,7 @@ impl Site {
 }
 
 fn tick(term: u64, index: u64) -> LogEntry {
-    let entry = Entry { time: ClusterTime(index), command: Tick.into() };
+    let entry = Entry { leadership: Default::default(), time: ClusterTime(index), command: Tick.into() };
     LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
 }
 
@@ -192,7 +192,11 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     let command = RecordCopies { reporter: NODE, incarnation: Incarnation(1), reports: vec![report; 1000] };
     let large = |index| LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry { time: ClusterTime(0), command: command.clone().into() }),
+        payload: Payload::Normal(Entry {
+            leadership: Default::default(),
+            time: ClusterTime(0),
+            command: command.clone().into(),
+        }),
     };
     let bytes = read::encode_entry(&large(1)).len();
     let fitting = RAFT_APPEND_BYTES_MAX / bytes;

@@ -8,6 +8,7 @@ use crate::engine::raft::types::{LogEntry, LogId, Membership, StoredMembership};
 use crate::engine::raft::view::StoreView;
 use dfs_core::id::History;
 use dfs_core::meta::{Changes, recovery};
+use dfs_core::time::WallTime;
 use dfs_core::token::TokenSecret;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use std::io;
@@ -46,6 +47,7 @@ impl StateMachine {
         &self,
         history: History,
         secret: TokenSecret,
+        now: WallTime,
         entry: LogId,
         members: Membership,
     ) -> io::Result<()> {
@@ -53,7 +55,7 @@ impl StateMachine {
         let state = self.current()?;
         let changing = self.0.lane.run(move || -> io::Result<()> {
             let store = &*state.store;
-            let begun = recovery::begin_history(&StoreView(store), history, secret).map_err(io::Error::other)?;
+            let begun = recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
             let own = [
                 (MEMBERSHIP_KEY.to_vec(), Some(codec::encode(&StoredMembershipForm::from(&members)))),
                 (APPLIED_KEY.to_vec(), Some(codec::encode(&LogIdForm::from(entry)))),

@@ -17,7 +17,11 @@ use std::ops::Bound;
 fn entry(index: u64, command: impl Into<Command>) -> LogEntry {
     LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry { time: ClusterTime(index * 10), command: command.into() }),
+        payload: Payload::Normal(Entry {
+            leadership: Default::default(),
+            time: ClusterTime(index * 10),
+            command: command.into(),
+        }),
     }
 }
 

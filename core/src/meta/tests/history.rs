@@ -1,0 +1,69 @@
+//! The position of the metadata in its history, and old copies of the metadata.
+
+use super::*;
+use crate::position::LogPosition;
+
+fn position(machine: &Machine) -> LogPosition {
+    counters(&machine.state).unwrap().history.position
+}
+
+fn confirm(machine: &mut Machine, position: LogPosition) -> Result<bool, Refusal> {
+    machine.apply(ConfirmPosition { node: NodeId(2), position })
+}
+
+/// Returns a cluster, and a copy of its metadata that lacks the last upload.
+fn with_old_copy() -> (Machine, Machine) {
+    let mut machine = Machine::with_nodes(3);
+    machine.leadership = LeadershipId(1);
+    machine.upload("first", 1);
+    let copy = machine.clone();
+    machine.upload("second", 1);
+    (machine, copy)
+}
+
+#[test]
+fn the_positions_of_all_earlier_leaderships_are_known() {
+    let mut machine = Machine::with_nodes(3);
+    let mut positions = Vec::new();
+    // A late entry of an earlier leadership can follow those of a later one.
+    for (number, leadership) in [7, 7, 3, 7, 9].into_iter().enumerate() {
+        machine.leadership = LeadershipId(leadership);
+        machine.upload(&format!("file-{number}"), 1);
+        positions.push(position(&machine));
+    }
+    for position in positions {
+        assert_eq!(confirm(&mut machine, position), Ok(true), "{position:?}");
+    }
+}
+
+#[test]
+fn time_alone_does_not_advance_the_position() {
+    let (mut machine, _) = with_old_copy();
+    let before = position(&machine);
+    machine.now += 1000;
+    machine.apply(Tick).unwrap();
+    machine.apply(ReclaimSpace::default()).unwrap();
+    assert_eq!(position(&machine), before);
+}
+
+#[test]
+fn an_old_copy_lacks_a_position_however_long_its_log_grows() {
+    let (machine, mut copy) = with_old_copy();
+    copy.leadership = LeadershipId(2);
+    (0..20).for_each(|number| drop(copy.upload(&format!("other-{number}"), 1)));
+    assert!(position(&copy).changes > position(&machine).changes);
+    assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
+}
+
+#[test]
+fn an_old_copy_changes_nothing_until_it_is_recovered() {
+    let (machine, mut copy) = with_old_copy();
+    assert_eq!(confirm(&mut copy, position(&machine)), Ok(false));
+    let stopped = copy.state.pairs.clone();
+    copy.now += delete_grace_ms();
+    assert_eq!(copy.apply(Tick), Err(Refusal::RecoveryNeeded));
+    assert_eq!(copy.delete(1, by_name("first")), Err(Refusal::RecoveryNeeded));
+    assert_eq!(copy.state.pairs, stopped);
+    super::recovery::recover(&mut copy, 1_800_000_000);
+    copy.upload("third", 1);
+}

@@ -103,7 +103,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has less than 1 GB left; a metadata node stops when its disk is full"
       - alert: DfsSpaceLow
-        expr: dfs_cluster_available_bytes / dfs_cluster_capacity_bytes < 0.15
+        expr: dfs_cluster_usable_free_bytes / dfs_cluster_usable_bytes < 0.15
         for: 10m
         labels: {severity: ticket}
         annotations:

@@ -2,6 +2,7 @@
 
 use crate::engine::raft::RaftHandle;
 use dfs_core::id::{BlobId, NodeId};
+use dfs_core::location::Domains;
 use dfs_core::meta::{Allocation, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
@@ -49,7 +50,10 @@ impl TokenIssuer {
     pub fn placement(&self, allocation: Allocation, client: &str) -> GroupPlacement {
         let Allocation { blob, group, epoch, chunk_size, write_quorum, nodes } = allocation;
         let nodes = self.addresses(nodes);
-        let placement = GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, tokens: Vec::new() };
+        let domains =
+            Domains::renumbered(&nodes.iter().map(|address| self.nodes.domains(address.node)).collect::<Vec<_>>());
+        let placement =
+            GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens: Vec::new() };
         let tokens = self.issue_all(&placement.nodes, &placement.permission(client));
         GroupPlacement { tokens, ..placement }
     }

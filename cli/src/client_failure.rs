@@ -41,6 +41,12 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
         ClientError::Replaced { .. } => "run the same command again to replace that version",
         ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
+        ClientError::TooFewDomains(_) => {
+            "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"
+        }
+        ClientError::Refused(Refusal::DomainNeeded(_)) => {
+            "add a storage node there first, or accept the risk with the setting write_domains_max"
+        }
         ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
         ClientError::InvalidReply(_) => "client and cluster may have incompatible versions",
         ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",

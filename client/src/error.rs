@@ -6,6 +6,7 @@ use crate::cluster::ClusterFileError;
 use crate::source::SourceChanged;
 use dfs_core::id::{ChunkId, FileId, NodeId};
 use dfs_core::name::{FileName, InvalidName};
+use dfs_core::quorum::DomainShortage;
 use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
@@ -79,6 +80,9 @@ pub enum ClientError {
         /// Number of storage nodes that accept new data now.
         available: u32,
     },
+    /// The available storage nodes are on too few hosts, or in too few racks or zones, for a durable write.
+    #[error("{0}")]
+    TooFewDomains(DomainShortage),
     /// The cluster no longer accepts this upload: the upload has expired, or another client has resumed it.
     #[error("the upload of {name} is gone: another run of it took over, or it expired")]
     UploadGone {
@@ -192,6 +196,7 @@ impl ClientError {
             | ClientError::TooLargeForMemory { .. }
             | ClientError::RangeBeyondEnd(_) => ErrorKind::Refused,
             ClientError::TooFewNodes { .. }
+            | ClientError::TooFewDomains(_)
             | ClientError::ChunkUnwritable { .. }
             | ClientError::ChunkUnreadable { .. } => ErrorKind::Storage,
             ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => ErrorKind::Changed,
@@ -226,6 +231,7 @@ impl ClientError {
             }
             (Refusal::Replaced, Subject::Upload(name)) => ClientError::Replaced { name: name.clone() },
             (Refusal::TooFewNodes { needed, available }, _) => ClientError::TooFewNodes { needed, available },
+            (Refusal::TooFewDomains(shortage), _) => ClientError::TooFewDomains(shortage),
             (Refusal::Settings(cause), _) => ClientError::Settings(cause),
             (refusal, _) => ClientError::Refused(refusal),
         }

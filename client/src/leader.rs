@@ -74,7 +74,9 @@ impl LeaderClient {
 
     fn patience(&self, cause: &CallError) -> Duration {
         match cause {
-            CallError::Refused(Refusal::TooFewNodes { .. }) => self.settings.too_few_nodes_timeout,
+            CallError::Refused(Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_)) => {
+                self.settings.too_few_nodes_timeout
+            }
             _ if self.leader.was_reached() => self.settings.operation_timeout,
             _ => self.settings.connect_timeout,
         }

@@ -1,6 +1,8 @@
 //! Decides when a storage node is drained because its disk has more and more errors.
 
 use crate::id::NodeId;
+use crate::location::Domains;
+use crate::quorum::WriteQuorum;
 use crate::repair::KnownNodes;
 use crate::settings::ClusterSettings;
 use crate::wire::metadata::NodeMode;
@@ -40,8 +42,11 @@ impl DiskErrors {
         let (errors, node) = self.0.iter().map(|(node, errors)| (errors.recent, *node)).max()?;
         let others = nodes.iter().filter(|(other, facts)| **other != node && facts.takes_moves());
         let room: u128 = others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
+        let all: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
+        let left: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
         let can_go = nodes.values().all(|facts| facts.mode.stays())
-            && others.count() >= usize::from(settings.replication)
+            && WriteQuorum::new(settings.replication, Domains::count(&all), settings).is_met(&left)
+            && left.len() >= usize::from(settings.replication)
             && room >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
         (can_go && (1..=errors).contains(&settings.drain_after_errors)).then_some((node, errors))
     }

@@ -5,6 +5,11 @@
 //! operator: what it has not checked yet is a problem too.
 
 use crate::id::{NodeId, NodeName};
+use crate::limit::REPLICATION_MAX;
+use crate::placement::{self, PlacementCandidate};
+use crate::quorum::WriteQuorum;
+use crate::refusal::Refusal;
+use crate::settings::{ClusterSettings, write_quorum};
 use crate::unit::{ByteCount, count};
 use crate::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
 use serde::{Deserialize, Serialize};
@@ -57,6 +62,12 @@ pub enum Problem {
     MetadataNodesDiverged(u64),
     /// This many active storage nodes are silent, unreachable or read-only.
     StorageNodesDegraded(u64),
+    /// Uploads with the default number of copies cannot be acknowledged now, for this reason.
+    UploadsRefused(Refusal),
+    /// The storage nodes are on this many hosts, which is less than the write quorum.
+    FewHosts(u64),
+    /// The setting `write_domains_max` has this value, which weakens acknowledgements.
+    WriteDomainsLowered(u64),
 }
 
 impl Problem {
@@ -83,6 +94,9 @@ impl Problem {
             Problem::MetadataNodesDegraded(_) => ("metadata_nodes_degraded", Severity::Warning),
             Problem::MetadataNodesDiverged(_) => ("metadata_nodes_diverged", Severity::Critical),
             Problem::StorageNodesDegraded(_) => ("storage_nodes_degraded", Severity::Warning),
+            Problem::UploadsRefused(_) => ("uploads_refused", Severity::Critical),
+            Problem::FewHosts(_) => ("few_hosts", Severity::Notice),
+            Problem::WriteDomainsLowered(_) => ("write_domains_lowered", Severity::Warning),
         }
     }
 }
@@ -124,8 +138,39 @@ impl fmt::Display for Problem {
             Problem::StorageNodesDegraded(nodes) => {
                 write!(f, "{} silent, unreachable or read-only", count(*nodes, "storage node is", "storage nodes are"))
             }
+            Problem::UploadsRefused(reason) => write!(f, "uploads cannot be acknowledged: {reason}"),
+            Problem::FewHosts(1) => {
+                f.write_str("all storage nodes are on one host: files survive the loss of a disk, but not of the host")
+            }
+            Problem::FewHosts(hosts) => {
+                write!(
+                    f,
+                    "the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement share hosts"
+                )
+            }
+            Problem::WriteDomainsLowered(domains) => {
+                let hosts = count(*domains, "host", "hosts");
+                write!(f, "write_domains_max is {domains}: the loss of {hosts} can lose acknowledged files")
+            }
         }
     }
+}
+
+/// Returns the problems of acknowledgements. `registered` has the numbers of zones, racks and hosts of all storage nodes, and
+/// `candidates` are the nodes that accept chunks now.
+pub fn write_problems(
+    settings: &ClusterSettings,
+    registered: [usize; 3],
+    candidates: &[PlacementCandidate],
+) -> impl Iterator<Item = Problem> + use<> {
+    let (quorum, hosts) = (WriteQuorum::new(settings.replication, registered, settings), registered[2]);
+    let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
+    let problems = [
+        placement::check(candidates, quorum).err().map(Problem::UploadsRefused),
+        (1..quorum.copies.into()).contains(&hosts).then_some(Problem::FewHosts(hosts as u64)),
+        is_lowered.then_some(Problem::WriteDomainsLowered(settings.write_domains_max)),
+    ];
+    problems.into_iter().flatten()
 }
 
 impl ClusterSummary {

@@ -8,6 +8,7 @@
 //! dependency that provides them.
 
 pub mod backoff;
+pub mod capacity;
 pub mod checksum;
 pub mod disk_errors;
 pub mod health;
@@ -22,6 +23,7 @@ pub mod meta;
 pub mod name;
 pub mod placement;
 pub mod position;
+pub mod quorum;
 pub mod range;
 pub mod refusal;
 pub mod repair;

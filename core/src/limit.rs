@@ -82,6 +82,8 @@ pub const REPORTS_WAITING_MAX: usize = 65_536;
 pub const EXCLUDED_NODES_MAX: usize = 64;
 /// Number of storage nodes that keep backups of the metadata.
 pub const BACKUP_NODES: usize = 3;
+/// Maximum number of storage nodes that a summary names as the limit of the usable space.
+pub const LIMITING_NODES_MAX: usize = 5;
 /// Number of backups of the metadata that each of these nodes keeps.
 pub const BACKUPS_KEPT: usize = 3;
 /// Maximum number of orders (to copy or to check a chunk) that a storage node receives in the reply to one heartbeat.
@@ -160,6 +162,8 @@ pub const ORDER_AVOID_MS: u64 = 60_000;
 /// Time that the leader leaves missing copies of a new chunk to its primary, the storage node that received the chunk
 /// from the client. After that, repair makes the copies.
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
+/// Time for which repair waits for another host before it puts a second copy on one, in milliseconds. A reboot takes less.
+pub const STAND_IN_DELAY_MS: u64 = 30 * 60 * 1000;
 /// Time without progress after which the chunks of an open upload are repaired.
 pub const UPLOAD_QUIET_MS: u64 = 60_000;
 /// Maximum number of copies in the queue of a storage node: copies to make on other nodes, and its own copies to check.

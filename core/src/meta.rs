@@ -115,8 +115,8 @@ pub use listing::list;
 pub use open_upload::list_uploads;
 pub use proof::{check_reports, confirmed_copies, confirmed_receipts};
 pub use read::{
-    PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, stat,
-    time, token_secret,
+    PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, quorum,
+    stat, time, token_secret,
 };
 pub use receipt::{find_receipts, receipts};
 pub use reclaim::{can_reclaim, expired_uploads, freed_blobs, listed_bytes};

@@ -5,7 +5,8 @@
 //! overloaded. The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
 
 use crate::id::NodeId;
-use crate::location::Domains;
+use crate::location::{Domains, is_stand_in};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 
@@ -41,38 +42,81 @@ impl PlacementCandidate {
     }
 }
 
-/// Chooses at least `needed` and up to `wanted` of the `candidates` at random. Nodes with recent heartbeats come first,
-/// then those in other failure domains. Nodes with much free space and few writes are more likely. The same
+/// How many storage nodes a group of chunks needs, and where.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlacementGoal {
+    /// The number of copies that each chunk should have.
+    pub replication: u8,
+    /// The copies without which no write can be acknowledged.
+    pub quorum: WriteQuorum,
+    /// The number of hosts that stay in the cluster, dead ones included.
+    pub hosts: usize,
+}
+
+/// Checks that the `candidates` are enough for a durable write.
+///
+/// # Errors
+/// [`Refusal::TooFewNodes`] or [`Refusal::TooFewDomains`].
+pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(), Refusal> {
+    if candidates.len() < usize::from(quorum.copies) {
+        let available = u32::try_from(candidates.len()).unwrap_or(u32::MAX);
+        return Err(Refusal::TooFewNodes { needed: quorum.copies, available });
+    }
+    quorum.shortage(&domains(candidates)).map_or(Ok(()), |shortage| Err(Refusal::TooFewDomains(shortage)))
+}
+
+/// Chooses a write quorum of the `candidates` at random, and more up to the number of copies. Nodes with recent heartbeats
+/// come first, then those in other failure domains. Nodes with much free space and few writes are more likely. The same
 /// arguments, including `seed`, always give the same result.
 ///
 /// Each node may be a candidate only once.
 ///
-/// `excluded` are nodes that failed for the requesting client. They are chosen only if there are fewer than `needed`
-/// other nodes, because fewer copies are better than another failed write.
+/// `excluded` are nodes that failed for the requesting client. They are chosen only if the write quorum needs them, because
+/// fewer copies are better than another failed write. The same holds for a second node of a host while another host is away:
+/// repair decides about such copies.
 ///
 /// # Errors
-/// [`Refusal::TooFewNodes`] if there are fewer than `needed` candidates.
+/// Fails as [`check`] does.
 pub fn choose(
     candidates: &[PlacementCandidate],
-    wanted: usize,
-    needed: usize,
+    goal: PlacementGoal,
     excluded: &[NodeId],
     seed: u64,
 ) -> Result<Vec<NodeId>, Refusal> {
-    if candidates.len() < needed {
-        return Err(Refusal::TooFewNodes {
-            needed: u8::try_from(needed).unwrap_or(u8::MAX),
-            available: u32::try_from(candidates.len()).unwrap_or(u32::MAX),
-        });
+    let PlacementGoal { replication, quorum, hosts } = goal;
+    let (mut random, mut chosen) = (SplitMix64(seed), Vec::new());
+    while chosen.len() < usize::from(replication.max(quorum.copies)) {
+        let taken = domains(&chosen);
+        // A node in a new zone is also in a new rack and on a new host. So W nodes are enough for the quorum.
+        let (shortage, has_quorum) = (quorum.shortage(&taken), quorum.is_met(&taken));
+        let helps = |candidate: &&PlacementCandidate| match shortage {
+            Some(shortage) => shortage.kind.is_new(candidate.domains, &taken),
+            None if has_quorum => {
+                !excluded.contains(&candidate.node)
+                    && !is_stand_in(candidate.domains, &taken, replication.into(), hosts)
+            }
+            None => true,
+        };
+        let rank = |candidate: &PlacementCandidate| {
+            (excluded.contains(&candidate.node), !candidate.fresh, candidate.domains.overlap(&taken))
+        };
+        let mut pool: Vec<_> =
+            candidates.iter().filter(|candidate| !chosen.contains(*candidate)).filter(helps).collect();
+        let best = pool.iter().map(|candidate| rank(candidate)).min();
+        pool.retain(|candidate| Some(rank(candidate)) == best);
+        let Some(next) = draw(&pool, &mut random) else { break };
+        chosen.push(*next);
     }
-    let (avoided, welcome): (Vec<_>, Vec<_>) = candidates.iter().partition(|it| excluded.contains(&it.node));
-    let mut random = SplitMix64(seed);
-    let mut chosen = Vec::new();
-    draw(&welcome, wanted.max(needed), &mut random, &mut chosen);
-    if chosen.len() < needed {
-        draw(&avoided, needed, &mut random, &mut chosen);
+    if !quorum.is_met(&domains(&chosen)) {
+        check(candidates, quorum)?;
     }
     Ok(chosen.iter().map(|candidate| candidate.node).collect())
+}
+
+/// Chooses one of the `candidates` at random, by free space and writes only. The same arguments give the same result.
+#[must_use]
+pub fn choose_one(candidates: &[PlacementCandidate], seed: u64) -> Option<NodeId> {
+    draw(&candidates.iter().collect::<Vec<_>>(), &mut SplitMix64(seed)).map(|candidate| candidate.node)
 }
 
 /// Sorts `chosen` so that its first node is the primary for a small chunk at the time `now`.
@@ -88,27 +132,19 @@ pub fn share_primary(chosen: &mut [NodeId], candidates: &[PlacementCandidate], n
     });
 }
 
-/// Adds random nodes from `from` to `chosen` until `chosen` has `count` nodes or none is left. Nodes with recent
-/// heartbeats are added first.
-fn draw(from: &[&PlacementCandidate], count: usize, random: &mut SplitMix64, chosen: &mut Vec<PlacementCandidate>) {
-    for fresh in [true, false] {
-        let pool = from.iter().filter(|candidate| candidate.fresh == fresh);
-        let mut pool: Vec<&PlacementCandidate> = pool.copied().collect();
-        while chosen.len() < count && !pool.is_empty() {
-            let taken: Vec<Domains> = chosen.iter().map(|candidate| candidate.domains).collect();
-            let least = pool.iter().map(|candidate| candidate.domains.overlap(&taken)).min();
-            let weight = |candidate: &&PlacementCandidate| {
-                if Some(candidate.domains.overlap(&taken)) == least { u128::from(candidate.weight()) } else { 0 }
-            };
-            let mut left = random.below(pool.iter().map(weight).sum());
-            let hit = pool.iter().map(weight).position(|weight| {
-                let hit = left < weight;
-                left = left.saturating_sub(weight);
-                hit
-            });
-            chosen.push(*pool.swap_remove(hit.unwrap_or(0)));
-        }
-    }
+fn domains(nodes: &[PlacementCandidate]) -> Vec<Domains> {
+    nodes.iter().map(|node| node.domains).collect()
+}
+
+/// Returns a node of `pool`, at random by their weights.
+fn draw<'c>(pool: &[&'c PlacementCandidate], random: &mut SplitMix64) -> Option<&'c PlacementCandidate> {
+    let total: u128 = pool.iter().map(|candidate| u128::from(candidate.weight())).sum();
+    let mut left = random.below(total.max(1));
+    pool.iter().copied().find(|candidate| {
+        let is_hit = left < u128::from(candidate.weight());
+        left = left.saturating_sub(candidate.weight().into());
+        is_hit
+    })
 }
 
 /// The pseudorandom number generator SplitMix64 (Steele, Lea, Flood: *Fast splittable pseudorandom number generators*,

@@ -7,6 +7,7 @@
 
 use crate::id::{Epoch, NodeId};
 use crate::limit::NAME_BYTES_MAX;
+use crate::quorum::DomainShortage;
 use crate::settings::InvalidSettings;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,9 @@ pub enum Refusal {
         /// Number of available storage nodes.
         available: u32,
     },
+    /// The available storage nodes are in too few failure domains for a durable write.
+    #[error("{0}")]
+    TooFewDomains(DomainShortage),
     /// The upload does not exist, was deleted, has expired, or was taken over by another client.
     #[error("the upload no longer exists")]
     UploadGone,
@@ -123,6 +127,14 @@ pub enum Refusal {
         needed: u8,
         /// Number of copies that became durable.
         durable: u8,
+        /// The storage nodes that should have stored the chunk but did not.
+        failed: Vec<NodeId>,
+    },
+    /// The nodes that stored the chunk are in too few failure domains, so the write is not acknowledged.
+    #[error("{shortage}")]
+    CopiesNotSpread {
+        /// The failure domains that are missing.
+        shortage: DomainShortage,
         /// The storage nodes that should have stored the chunk but did not.
         failed: Vec<NodeId>,
     },
@@ -207,6 +219,9 @@ pub enum Refusal {
         /// Number of other storage nodes that stay in the cluster.
         left: u32,
     },
+    /// Without this storage node, the others would be in too few failure domains for a durable write.
+    #[error("without this node, {0}")]
+    DomainNeeded(DomainShortage),
     /// Another process with the number of this storage node is alive.
     #[error("the process at {address} has the same node number, and sends heartbeats")]
     NodeInUse {
@@ -231,7 +246,9 @@ impl Refusal {
                 | Refusal::Overloaded
                 | Refusal::DeadlineExceeded
                 | Refusal::TooFewNodes { .. }
+                | Refusal::TooFewDomains(_)
                 | Refusal::TooFewCopies { .. }
+                | Refusal::CopiesNotSpread { .. }
                 | Refusal::WriteInProgress
                 | Refusal::Stopping
                 | Refusal::StoreFull

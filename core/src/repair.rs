@@ -27,6 +27,7 @@ mod lease;
 mod outbox;
 mod plan;
 mod scan_schedule;
+mod stand_in;
 
 #[cfg(test)]
 mod tests;

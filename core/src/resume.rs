@@ -1,8 +1,8 @@
 //! Finds the chunks of an interrupted upload that the client need not send again.
 //!
 //! The metadata contains the chunks that were reported. A chunk can also be durable without a report. To find such
-//! chunks, the client asks the storage nodes that are assigned to the group. A chunk is durable if a write quorum (a
-//! majority of the nodes) has it with the same checksum. If two nodes have different data, the chunk must be sent
+//! chunks, the client asks the storage nodes that are assigned to the group. A chunk is durable if a write quorum
+//! ([`crate::quorum`]) has it with the same checksum. If two nodes have different data, the chunk must be sent
 //! again.
 
 use crate::id::{ChunkIndex, NodeId};
@@ -65,7 +65,7 @@ pub fn group_progress(
         let Some((_, first, _)) = copies.first() else { continue };
         let agree = copies.iter().all(|(_, chunk, _)| chunk == first);
         let fits = first.length == chunk_size.chunk_length(size, u64::from(index.0));
-        if agree && fits && copies.len() >= usize::from(group.placement.write_quorum) {
+        if agree && fits && group.placement.has_quorum(|node| copies.iter().any(|(holder, ..)| *holder == node)) {
             stock.there = stock.there.union(ChunkMask::of(slot));
             let (holders, proofs) = copies.iter().map(|(node, _, proof)| (*node, *proof)).unzip();
             let HeldChunk { length, checksum, .. } = *first;
@@ -80,6 +80,8 @@ mod tests {
     use super::*;
     use crate::checksum::Digest;
     use crate::id::{BlobId, Epoch, FileId, GroupIndex};
+    use crate::location::Domains;
+    use crate::quorum::WriteQuorum;
     use crate::wire::NodeAddress;
     use crate::wire::metadata::{GroupPlacement, RecordedChunk};
 
@@ -97,7 +99,8 @@ mod tests {
             group: GroupIndex(group),
             epoch: Epoch(4),
             chunk_size: chunk_size(),
-            write_quorum: 2,
+            write_quorum: WriteQuorum::anywhere(2),
+            domains: [1, 1, 2].map(|host| Domains([0, 0, host])).to_vec(),
             nodes,
             tokens: Vec::new(),
         };
@@ -128,6 +131,17 @@ mod tests {
         let stock = group_progress(&group, &[], chunk_size(), size);
         assert_eq!(stock.there.slots().collect::<Vec<_>>(), [0, 2]);
         assert_eq!(stock.reports, []);
+    }
+
+    #[test]
+    fn chunks_that_only_one_host_holds_are_sent_again() {
+        let mut group = group(0, &[]);
+        group.placement.write_quorum.domains = [1, 1, 2];
+        let told = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
+            let chunks: Vec<_> = chunks.into_iter().map(|index| held(index, CHUNK, 1)).collect();
+            (NodeId(node), HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
+        });
+        assert_eq!(group_progress(&group, &told, chunk_size(), 2 * u64::from(CHUNK)).there, ChunkMask::of(1));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod table;
 pub use change::{InvalidSettingChange, SettingChange};
 pub use table::{CLUSTER_SETTINGS, ClusterSetting, SettingKey, SettingUnit};
 
+use crate::limit::REPLICATION_MAX;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -43,6 +44,9 @@ pub struct ClusterSettings {
     pub rebalance_min_mib: u64,
     /// Damaged chunks and read errors within a day after which a storage node is drained; 0 for never.
     pub drain_after_errors: u64,
+    /// An acknowledgement needs at most this many hosts, racks or zones. The default does not limit
+    /// [`WriteQuorum`](crate::quorum::WriteQuorum).
+    pub write_domains_max: u64,
 }
 
 /// Error: a cluster setting is out of bounds, or two settings contradict each other.
@@ -101,6 +105,7 @@ impl Default for ClusterSettings {
             rebalance_mib_per_s: 32,
             rebalance_min_mib: 256,
             drain_after_errors: 100,
+            write_domains_max: REPLICATION_MAX.into(),
         }
     }
 }

@@ -10,7 +10,9 @@
 
 use crate::checksum::Digest;
 use crate::id::{BlobId, ChunkId, Epoch, GroupIndex, NodeId, StoreId};
+use crate::location::Domains;
 use crate::position::LogPosition;
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use crate::unit::ChunkSize;
@@ -81,10 +83,12 @@ pub enum Permission<'a> {
         epoch: Epoch,
         /// The maximum size of a chunk.
         chunk_size: ChunkSize,
-        /// Number of durable copies that a write needs.
-        write_quorum: u8,
+        /// The durable copies that a write needs.
+        write_quorum: WriteQuorum,
         /// The assigned storage nodes.
         nodes: &'a [NodeAddress],
+        /// The failure domains of these nodes.
+        domains: &'a [Domains],
     },
     /// A storage node can copy this chunk to another one, for repair.
     Copy {

@@ -85,6 +85,10 @@ impl Disk for Faulty<dyn Disk> {
         Ok(if self.switch.is(NodeFault::FullDisk) { DiskSpace { available_bytes: 0, ..space } } else { space })
     }
 
+    fn file_system(&self) -> Option<u64> {
+        self.real.file_system()
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.real.rename(from, to)
     }

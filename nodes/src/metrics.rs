@@ -217,6 +217,8 @@ async fn cluster(text: &mut MetricsText, namespace: &NamespaceArguments) {
     text.gauge("dfs_pending_deletion_bytes", help, cluster.pending_deletion_bytes);
     text.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);
     text.gauge("dfs_cluster_available_bytes", "Free bytes of all alive storage nodes.", cluster.available_bytes);
+    text.gauge("dfs_cluster_usable_bytes", "Space for files with the default replication.", cluster.usable.total_bytes);
+    text.gauge("dfs_cluster_usable_free_bytes", "Size of the files that still fit.", cluster.usable.free_bytes);
     text.gauge("dfs_cluster_capacity_bytes", "Size of all alive storage nodes.", cluster.capacity_bytes);
     text.gauge("dfs_healthy", "1 if `status` reports the health as ok.", u8::from(cluster.is_healthy()));
     text.header(GAUGE, "dfs_problems", "1 for each kind of problem that `status` reports.");

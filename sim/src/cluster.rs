@@ -125,6 +125,21 @@ impl Cluster {
         Ok((Cluster { metadata, storage }, users))
     }
 
+    /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address
+    /// and disk; faults of a host are injected into all its nodes.
+    pub fn share_hosts(&mut self, nodes_per_host: u64) {
+        for member in self.storage.iter_mut().filter(|_| nodes_per_host > 1) {
+            member.settings.location.host = member.id().0.div_ceil(nodes_per_host).to_string();
+        }
+    }
+
+    /// Returns a node and all others on its host.
+    pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
+        let host = self.member(node)?.host();
+        let shares = |member: &&Member| member.name() == node || !host.is_empty() && member.host() == host;
+        Ok(self.members().filter(shares).map(Member::name).collect())
+    }
+
     /// Starts all nodes that are not running.
     pub async fn start(&mut self) -> Result<(), dfs_nodes::StartError> {
         for member in self.members_mut().filter(|member| !member.runs()) {

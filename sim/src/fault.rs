@@ -103,6 +103,20 @@ impl FaultKind {
         )
     }
 
+    /// True if this kind of fault can affect all storage nodes of a host at once.
+    pub fn strikes_hosts(self) -> bool {
+        matches!(
+            self,
+            FaultKind::PowerCut
+                | FaultKind::Pause
+                | FaultKind::Unplug
+                | FaultKind::SlowLink
+                | FaultKind::BadLink
+                | FaultKind::StallingDisk
+                | FaultKind::EmptyDisk
+        )
+    }
+
     /// True if this kind of fault destroys data permanently. The system tolerates that on W − 1 of the nodes that store
     /// a chunk, where W is the write quorum, and on a minority of the metadata nodes.
     pub fn destroys_data(self) -> bool {

@@ -8,6 +8,7 @@
 //! cluster makes progress.
 
 mod acknowledged_data_is_kept;
+mod acknowledged_data_spans_hosts;
 mod bounded_queues;
 mod copies_are_accounted_for;
 mod counted_copies_are_durable;
@@ -97,6 +98,7 @@ fn rules() -> Vec<Rule> {
         rule::<copies_are_accounted_for::CopiesAreAccountedFor>(),
         rule::<repair_keeps_copies::RepairKeepsCopies>(),
         rule::<acknowledged_data_is_kept::AcknowledgedDataIsKept>(),
+        rule::<acknowledged_data_spans_hosts::AcknowledgedDataSpansHosts>(),
         rule::<quarantined_chunks_are_kept::QuarantinedChunksAreKept>(),
         rule::<bounded_queues::BoundedQueues>(),
     ]

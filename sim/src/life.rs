@@ -18,9 +18,11 @@ use crate::swarm::RunPlan;
 use crate::test_cluster::{RECOVERS, TestCluster};
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
+use dfs_client::ClientError;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::metadata::NodeMode;
 use std::cell::Cell;
@@ -81,6 +83,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     trace.record("plan", format_args!("{plan}"));
     world.network().set_default_link(plan.link);
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
+    cluster.share_hosts(plan.nodes_per_host);
     cluster.start().await?;
     let usual = ClusterSettings::default();
     let rebalance_min_mib = if plan.moves_copies { 0 } else { usual.rebalance_min_mib };
@@ -246,8 +249,10 @@ async fn change_mode(
     let until = status.cluster_time.plus(Duration::from_secs(random.within(1..=120)));
     let drains = plan.shape.storage > u64::from(status.replication) && random.chance(600_000);
     let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
-    client.set_node_mode(node.id, mode).await?;
-    Ok(Some((node, mode)))
+    match client.set_node_mode(node.id, mode).await {
+        Err(ClientError::Refused(Refusal::DomainNeeded(_))) if plan.nodes_per_host > 1 => Ok(None),
+        set => Ok(set.map(|()| Some((node, mode)))?),
+    }
 }
 
 /// Changes how soon a silent storage node counts as suspect or dead, and reads the settings back. Both must succeed,

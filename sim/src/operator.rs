@@ -179,11 +179,16 @@ pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, 
     cluster.until_whole(judge.user).await.map(drop)
 }
 
-/// Restarts a storage node in another zone.
+/// Restarts a storage node and the others on its host in another zone.
 pub async fn move_to_zone(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName, zone: u64) -> Verdict {
-    cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
-    cluster.cluster.member_mut(node)?.set_zone(zone);
-    cluster.recover(node).await?;
+    let nodes = cluster.cluster.neighbours(node)?;
+    for node in &nodes {
+        cluster.inject(Fault::new(FaultKind::Stop, *node)).await?;
+        cluster.cluster.member_mut(*node)?.set_zone(zone);
+    }
+    for node in nodes {
+        cluster.recover(node).await?;
+    }
     cluster.until_whole(judge.user).await.map(drop)
 }
 

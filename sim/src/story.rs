@@ -11,6 +11,7 @@ mod downloads;
 mod guards;
 mod health;
 mod history;
+mod hosts;
 mod interrupted;
 mod members;
 mod metadata;
@@ -46,6 +47,7 @@ pub struct Story {
     shape: ClusterShape,
     begins_at_once: bool,
     large_chunks: bool,
+    nodes_per_host: u64,
     known_metadata: &'static [&'static [u64]],
     script: Box<Script>,
 }
@@ -58,6 +60,7 @@ fn story(name: &'static str, metadata: u64, storage: u64, script: impl AsyncFn(&
         shape: ClusterShape::of(metadata, storage, 2),
         begins_at_once: false,
         large_chunks: false,
+        nodes_per_host: 1,
         known_metadata: &[],
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
     }
@@ -98,6 +101,7 @@ impl Story {
             space::all(),
             operators::all(),
             placement::all(),
+            hosts::all(),
             stopping::all(),
             repair::all(),
             guards::all(),
@@ -126,6 +130,11 @@ impl Story {
     /// Makes the story upload files in large chunks, which nodes write in several pieces.
     fn large_chunks(self) -> Story {
         Story { large_chunks: true, ..self }
+    }
+
+    /// Puts this many consecutive storage nodes on each host.
+    fn nodes_per_host(self, nodes_per_host: u64) -> Story {
+        Story { nodes_per_host, ..self }
     }
 
     /// Makes the metadata nodes take snapshots after at least this many log entries.
@@ -159,6 +168,7 @@ impl Story {
     pub async fn play(&self, world: &mut SimWorld) -> Verdict {
         let before = alive_tasks();
         let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
+        cluster.share_hosts(self.nodes_per_host);
         cluster.start().await?;
         let replication = u8::try_from(self.shape.storage.min(3))?;
         cluster.initialise(0, ClusterSettings { replication, ..ClusterSettings::default() }).await?;

@@ -22,6 +22,9 @@ const BURST: Duration = Duration::from_secs(4);
 /// Number of log entries between two metadata snapshots, in runs with frequent snapshots.
 const FREQUENT_SNAPSHOTS: RangeInclusive<u64> = 100..=800;
 
+/// Probability that a fault of a storage node affects its whole host, if it can, in parts per million.
+const HOST_FAULT_PPM: u32 = 700_000;
+
 /// The parameters of a random run.
 #[derive(Clone, Debug)]
 pub struct RunPlan {
@@ -42,10 +45,12 @@ pub struct RunPlan {
     pub changes_modes: bool,
     /// True if zones and numbers of copies change, and even small differences between storage nodes are balanced.
     pub moves_copies: bool,
+    /// Number of consecutive storage nodes on each host. There are at least two hosts.
+    pub nodes_per_host: u64,
     /// The kinds of faults that this run injects, each with its weight. A fault with twice the weight is twice as
     /// likely.
     kinds: Vec<(FaultKind, u64)>,
-    /// The only storage node that may lose data permanently. Every file survives the loss of one node's data.
+    /// The only storage node that may lose data permanently, alone or with its host. Every file survives that.
     pub victim: NodeName,
     /// The only metadata node that may lose its disk or get a new address. `None` if there is only one metadata node.
     metadata_victim: Option<NodeName>,
@@ -89,6 +94,7 @@ impl RunPlan {
             recovers_metadata: random.chance(300_000),
             changes_modes: random.chance(300_000),
             moves_copies: random.chance(400_000),
+            nodes_per_host: if random.chance(400_000) { random.within(2..=3).min(storage - 1) } else { 1 },
             kinds,
             victim,
             metadata_victim,
@@ -112,8 +118,21 @@ impl RunPlan {
                 (begins, begins + Duration::from_millis(lasts_ms), self.fault(random))
             })
             .collect();
+        for (begins, ends, fault) in drawn.clone() {
+            if self.nodes_per_host > 1 && fault.kind.strikes_hosts() && random.chance(HOST_FAULT_PPM) {
+                let others = self.others_on_host(fault.node);
+                drawn.extend(others.map(|node| (begins, ends, Fault { node, other: fault.node, ..fault })));
+            }
+        }
         drawn.sort_by_key(|(begins, ends, _)| (*begins, *ends));
         drawn
+    }
+
+    /// Returns the other storage nodes on the host of a node.
+    fn others_on_host(&self, node: NodeName) -> impl Iterator<Item = NodeName> {
+        let host = move |node: NodeName| (node.role, node.id.0.div_ceil(self.nodes_per_host));
+        let all = (1..=self.shape.storage).map(|id| NodeName::storage(NodeId(id)));
+        all.filter(move |other| *other != node && host(*other) == host(node))
     }
 
     fn fault(&self, random: &mut Random) -> Fault {
@@ -175,6 +194,7 @@ impl fmt::Display for RunPlan {
         write!(f, "{}", if self.recovers_metadata { "recoveries of the metadata, " } else { "" })?;
         write!(f, "{}", if self.changes_modes { "drains and maintenance, " } else { "" })?;
         write!(f, "{}", if self.moves_copies { "moving copies, " } else { "" })?;
+        write!(f, "{} storage nodes per host, ", self.nodes_per_host)?;
         write!(f, "a snapshot after {snapshot_entries} entries, ")?;
         write!(f, "loss {} ppm, packets up to {} bytes, ", link.loss_ppm, link.udp_payload_max)?;
         write!(f, "up to {faults_max} faults per round, {victim} ")?;
@@ -201,7 +221,8 @@ mod tests {
             for (begins, ends, fault) in (0..5).flat_map(|_| plan.round(&mut random)) {
                 assert!(begins < ends && begins <= ROUND, "{plan}");
                 assert!(fault.other != fault.node, "{plan}");
-                let victims = [Some(plan.victim), plan.metadata_victim];
+                let mut victims = vec![Some(plan.victim), plan.metadata_victim];
+                victims.extend(plan.others_on_host(plan.victim).map(Some));
                 assert!(!fault.kind.destroys_data() || victims.contains(&Some(fault.node)), "{plan}");
                 assert!(
                     fault.node.id.0 >= 1 && fault.node.id.0 <= plan.shape.storage.max(plan.shape.metadata),

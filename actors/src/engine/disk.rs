@@ -36,6 +36,11 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_directory(&self, path: &str) -> io::Result<()>;
     /// Returns the size and the free space of the file system.
     fn space(&self) -> io::Result<DiskSpace>;
+    /// Returns an id that only directories on the same file system of the same machine have, or `None` if it is unknown.
+    /// Does not block.
+    fn file_system(&self) -> Option<u64> {
+        None
+    }
     /// Locks the data directory for this process until the returned value is dropped.
     ///
     /// # Errors

@@ -2,11 +2,12 @@
 
 use super::NamespaceArguments;
 use crate::engine::raft::StateView;
-use dfs_core::health::Problem;
+use dfs_core::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::health::{self, Problem};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
-use dfs_core::meta::{self, NodeRecord, StateError};
+use dfs_core::meta::{self, NodeRecord, StateError, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
@@ -124,6 +125,10 @@ impl NamespaceArguments {
         let refusing = self.endpoint.newer_storage_nodes();
         let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
         problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
+        let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
+        problems.extend(health::write_problems(&settings, totals.domains, &candidates));
+        let (capacity_bytes, available_bytes, usable) =
+            space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
@@ -156,14 +161,33 @@ impl NamespaceArguments {
             files: totals.files,
             file_bytes: totals.file_bytes,
             open_uploads: totals.open_uploads,
-            capacity_bytes: beating().map(|load| load.capacity_bytes).sum(),
-            available_bytes: beating().map(|load| load.available_bytes).sum(),
+            capacity_bytes,
+            available_bytes,
+            usable,
             replication: settings.replication,
             pending_copies: beating().map(|load| load.pending_copies).sum(),
             repair: self.repair.summary(deadline).await?,
         };
         Ok(summary.diagnosed())
     }
+}
+
+/// Returns the size and the free space of the file systems of all live storage nodes, and the space that files can use.
+fn space<'n>(
+    known: &StorageNodes,
+    nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
+    replication: u8,
+) -> (u64, u64, UsableSpace) {
+    let alive = nodes.filter(|(_, status)| status.health == Health::Alive);
+    let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
+        Some(NodeSpace { node, domains: known.domains(node), load: status.load? })
+    };
+    let mut nodes: Vec<NodeSpace> = alive.filter_map(describe).collect();
+    capacity::divide_shared(&mut nodes);
+    let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
+    let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
+    nodes.retain(|space| known.get(space.node).is_some_and(|record| record.mode.stays()));
+    (capacity_bytes, available_bytes, capacity::usable(&nodes, replication))
 }
 
 /// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first.

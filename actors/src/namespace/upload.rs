@@ -8,7 +8,8 @@ use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
     self, Allocation, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
 };
-use dfs_core::placement;
+use dfs_core::placement::{self, PlacementGoal};
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     AllocateGroup, CommitFile, CreateFile, CreatedFile, FileInfo, FoundUpload, GroupPlacement, GroupReport,
@@ -21,7 +22,7 @@ impl NamespaceArguments {
     pub(super) async fn choose(
         &self,
         replication: u8,
-        write_quorum: u8,
+        quorum: WriteQuorum,
         excluded: &[NodeId],
         size: Option<u64>,
         deadline: Instant,
@@ -29,10 +30,10 @@ impl NamespaceArguments {
         if size == Some(0) {
             return Ok(Vec::new());
         }
-        let registered = self.raft.storage_nodes().staying().collect();
-        let candidates = self.watcher.candidates(registered, deadline).await?;
-        let (wanted, needed) = (usize::from(replication), usize::from(write_quorum));
-        let mut chosen = placement::choose(&candidates, wanted, needed, excluded, self.entropy.number());
+        let registered = self.raft.storage_nodes();
+        let candidates = self.watcher.candidates(registered.staying().collect(), deadline).await?;
+        let goal = PlacementGoal { replication, quorum, hosts: registered.staying_hosts() };
+        let mut chosen = placement::choose(&candidates, goal, excluded, self.entropy.number());
         // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
         if chosen.is_err() {
             self.raft.check_leadership()?;

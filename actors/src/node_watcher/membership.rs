@@ -195,7 +195,8 @@ impl WatcherArguments {
             incarnation, load, reports, leaving, slow, unreached, deleted_before, is_deleting, backup, ..
         } = heartbeat;
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
-        let keeps_backups = self.backups.choose(node, stays && !load.refuses_chunks);
+        let keeps_backups =
+            self.backups.choose(node, self.raft.storage_nodes().domains(node), stays && !load.refuses_chunks);
         let received = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         self.freed.record_space(node, &load);

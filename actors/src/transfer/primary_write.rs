@@ -3,13 +3,13 @@
 //! This node is the primary: the first storage node of the chunk. It sends the data to all other replicas directly. In
 //! GFS, each node sends the data to the next one (Ghemawat et al. 2003, section 3.2).
 //!
-//! 1. The client starts to send only after enough replicas are ready. W is the number of copies that a successful write
-//!    needs, including the primary's. So a write with too few nodes fails early.
+//! 1. The client starts to send only after enough replicas are ready. A successful write needs a write quorum: W copies,
+//!    including the primary's, in enough failure domains. So a write with too few nodes fails early.
 //! 2. Each piece of data is added to the checksum, to the buffer of each replica, and to the disk. A replica that makes
-//!    no progress for [`FORWARD_STALL_MS`] is dropped if W copies are possible without it. Otherwise the primary waits
+//!    no progress for [`FORWARD_STALL_MS`] is dropped if a quorum is possible without it. Otherwise the primary waits
 //!    for as long as the client allows. Then the write fails, so that the client can choose other nodes.
 //! 3. The replicas receive the checksums only after the primary has compared its own with those of the client.
-//! 4. Once W copies are safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
+//! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
 //!    makes the copies that are still missing.
 //!
 //! A small chunk arrives with its request, and is forwarded in the same way: nobody waits in step 1.
@@ -35,6 +35,7 @@ use dfs_core::wire::chunk::{
     ChunkWritten, CopyPermit, ReplicaWritten, WriteAnswer, WriteChunk, WriteReplica, WriteReply, WriteTrailer,
 };
 use dfs_core::wire::membership::{LateReport, Report};
+use dfs_core::wire::metadata::GroupPlacement;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -95,14 +96,16 @@ struct AcceptedWrite {
     chunk: ChunkId,
     epoch: Epoch,
     length: u32,
-    /// Number of durable copies that the write needs, including the one on this node.
-    write_quorum: u8,
+    /// The id of this node.
+    primary: NodeId,
+    /// The storage nodes of the chunk, and which of them a write needs.
+    placement: GroupPlacement,
     /// The other storage nodes that should store a copy.
     replicas: Vec<NodeAddress>,
     /// How long a replica may make no progress if the write cannot succeed without it. After that, the write fails.
     patience: Duration,
-    /// Shows the replicas that they should store a copy.
-    permit: CopyPermit,
+    /// The name in the certificate of the client.
+    client: String,
 }
 
 impl AcceptedWrite {
@@ -119,16 +122,41 @@ impl AcceptedWrite {
             chunk,
             epoch: placement.epoch,
             length,
-            write_quorum: placement.write_quorum,
+            primary: node.id,
+            placement,
             replicas,
             patience: Duration::from_millis(patience_ms.min(REPLICA_PATIENCE_MAX_MS).into()),
-            permit: CopyPermit::Upload { client: client.to_owned(), placement },
+            client: client.to_owned(),
         })
     }
 
     /// Returns the copy of the chunk that `target` should get.
     fn copy_to(&self, target: NodeAddress) -> CopyJob {
-        CopyJob { chunk: self.chunk, epoch: self.epoch, target, permit: self.permit.clone() }
+        CopyJob { chunk: self.chunk, epoch: self.epoch, target, permit: self.permit() }
+    }
+
+    /// Returns what shows the replicas that they should store a copy.
+    fn permit(&self) -> CopyPermit {
+        CopyPermit::Upload { client: self.client.clone(), placement: self.placement.clone() }
+    }
+
+    /// Returns true if this node and the replicas for which `holds` returns true are a write quorum.
+    fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.placement.has_quorum(|node| node == self.primary || holds(node))
+    }
+
+    /// Returns the refusal for a write that only this node and the replicas for which `holds` returns true can store.
+    fn refusal(&self, holds: impl Fn(NodeId) -> bool, durable: usize, failed: Vec<NodeId>) -> Refusal {
+        let quorum = self.placement.write_quorum;
+        let copies = self.placement.domains_of(|node| node == self.primary || holds(node));
+        match quorum.shortage(&copies).filter(|_| copies.len() >= usize::from(quorum.copies)) {
+            Some(shortage) => Refusal::CopiesNotSpread { shortage, failed },
+            None => Refusal::TooFewCopies {
+                needed: quorum.copies,
+                durable: u8::try_from(durable).unwrap_or(u8::MAX),
+                failed,
+            },
+        }
     }
 }
 
@@ -177,7 +205,6 @@ async fn held(
     checksum: Digest,
     deadline: Instant,
 ) -> Result<ChunkWritten, TransferError> {
-    let quorum = usize::from(request.write_quorum);
     let mut holders = vec![(node.id, node.prove(request.chunk, request.epoch, checksum))];
     let mut copies: FuturesUnordered<_> = request
         .replicas
@@ -186,7 +213,7 @@ async fn held(
         .collect();
     let mut patience = deadline.min(Instant::now() + request.patience);
     loop {
-        if holders.len() >= quorum {
+        if request.has_quorum(|node| holders.iter().any(|(holder, _)| *holder == node)) {
             patience = patience.min(Instant::now() + Duration::from_millis(STRAGGLER_WAIT_MS));
         }
         match timeout_at(patience, copies.next()).await {
@@ -199,7 +226,7 @@ async fn held(
     finish(node, request, request.length, checksum, holders)
 }
 
-/// Completes a write. Fails if fewer nodes than the write quorum have stored the chunk. Otherwise queues the missing
+/// Completes a write. Fails if the nodes that have stored the chunk are no write quorum. Otherwise queues the missing
 /// copies for the `ReplicatorActor`.
 fn finish(
     node: &StorageNode,
@@ -210,10 +237,9 @@ fn finish(
 ) -> Result<ChunkWritten, TransferError> {
     let (holders, proofs): (Vec<NodeId>, Vec<CopyProof>) = holders.into_iter().unzip();
     let missing = request.replicas.iter().filter(|replica| !holders.contains(&replica.node));
-    if holders.len() < usize::from(request.write_quorum) {
-        let durable = u8::try_from(holders.len()).unwrap_or(u8::MAX);
+    if !request.has_quorum(|node| holders.contains(&node)) {
         let failed = missing.map(|replica| replica.node).collect();
-        return Err(Refusal::TooFewCopies { needed: request.write_quorum, durable, failed }.into());
+        return Err(request.refusal(|node| holders.contains(&node), holders.len(), failed).into());
     }
     tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length, ?holders, "a chunk is durable");
     for replica in missing {
@@ -230,7 +256,6 @@ struct Replication<'a> {
     /// The replicas that may still store the chunk, in the order of the request. `None` if a replica is done or has
     /// failed.
     forwards: Vec<Option<Forward>>,
-    accepted: usize,
     /// The replicas that have the chunk safely on disk.
     durable: Vec<(NodeId, ReplicaWritten)>,
     /// The replicas that refused the token. They work, and can be chosen again.
@@ -241,8 +266,8 @@ struct Replication<'a> {
 impl<'a> Replication<'a> {
     fn open(node: &'a StorageNode, request: &'a AcceptedWrite, is_eager: bool, deadline: Instant) -> Replication<'a> {
         let (sender, events) = mpsc::unbounded_channel();
-        let AcceptedWrite { chunk, epoch, length, ref permit, .. } = *request;
-        let offer = WriteReplica { chunk, epoch, length, permit: permit.clone() };
+        let AcceptedWrite { chunk, epoch, length, .. } = *request;
+        let offer = WriteReplica { chunk, epoch, length, permit: request.permit() };
         let forwards = request
             .replicas
             .iter()
@@ -251,45 +276,38 @@ impl<'a> Replication<'a> {
                 Some(Forward::open(node, *replica, offer.clone(), is_eager, deadline, place, sender.clone()))
             })
             .collect();
-        Replication {
-            node,
-            request,
-            deadline,
-            forwards,
-            accepted: 0,
-            durable: Vec::new(),
-            outdated: Vec::new(),
-            events,
-        }
+        Replication { node, request, deadline, forwards, durable: Vec::new(), outdated: Vec::new(), events }
     }
 
-    /// Returns how many copies are still possible, including the one on this node.
-    fn possible(&self) -> usize {
-        1 + self.durable.len() + self.forwards.iter().flatten().count()
+    fn open_to(&self, node: NodeId) -> Option<&Forward> {
+        self.forwards.iter().flatten().find(|forward| forward.node == node)
     }
 
-    fn quorum(&self) -> usize {
-        usize::from(self.request.write_quorum)
+    fn is_durable(&self, node: NodeId) -> bool {
+        self.durable.iter().any(|(holder, _)| *holder == node)
+    }
+
+    /// Returns true if a replica has stored the chunk, or may still do so.
+    fn may_store(&self, node: NodeId) -> bool {
+        self.is_durable(node) || self.open_to(node).is_some()
+    }
+
+    /// Returns true if a write quorum is still possible.
+    fn is_possible(&self) -> bool {
+        self.request.has_quorum(|node| self.may_store(node))
     }
 
     fn too_few(&self) -> TransferError {
-        let alive = |node: NodeId| {
-            self.forwards.iter().flatten().any(|forward| forward.node == node)
-                || self.durable.iter().any(|(holder, _)| *holder == node)
-        };
         let failed = self.request.replicas.iter().map(|replica| replica.node);
-        let failed = failed.filter(|node| !alive(*node) && !self.outdated.contains(node)).collect();
-        Refusal::TooFewCopies { needed: self.request.write_quorum, durable: 0, failed }.into()
+        let failed = failed.filter(|node| !self.may_store(*node) && !self.outdated.contains(node)).collect();
+        self.request.refusal(|node| self.may_store(node), 0, failed).into()
     }
 
     fn take(&mut self, place: usize, event: ForwardEvent) {
         let Some(forward) = &mut self.forwards[place] else { return };
         let node = forward.node;
         match event {
-            ForwardEvent::Accepted => {
-                forward.accepted = true;
-                self.accepted += 1;
-            }
+            ForwardEvent::Accepted => forward.accepted = true,
             ForwardEvent::Durable(written) => {
                 self.durable.push((node, written));
                 self.forwards[place] = None;
@@ -306,8 +324,9 @@ impl<'a> Replication<'a> {
 
     async fn await_accepts(&mut self) -> Result<(), TransferError> {
         let patience = Instant::now() + self.request.patience;
-        while self.accepted + 1 < self.quorum() {
-            if self.possible() < self.quorum() {
+        while !self.request.has_quorum(|node| self.is_durable(node) || self.open_to(node).is_some_and(|to| to.accepted))
+        {
+            if !self.is_possible() {
                 return Err(self.too_few());
             }
             match timeout_at(self.deadline.min(patience), self.events.recv()).await {
@@ -353,7 +372,7 @@ impl<'a> Replication<'a> {
         let request = self.request;
         for (place, replica) in request.replicas.iter().enumerate() {
             let Some(forward) = &self.forwards[place] else { continue };
-            let needed = self.possible() <= self.quorum();
+            let needed = !request.has_quorum(|node| node != replica.node && self.may_store(node));
             let stall = if needed { self.request.patience } else { Duration::from_millis(FORWARD_STALL_MS) };
             let patience = self.deadline.min(Instant::now() + stall);
             if forward.push(payload.clone(), patience).await.is_ok() {
@@ -363,7 +382,7 @@ impl<'a> Replication<'a> {
             self.node.record_latency(*replica, stall);
             self.forwards[place] = None;
         }
-        if self.possible() < self.quorum() { Err(self.too_few()) } else { Ok(()) }
+        if self.is_possible() { Ok(()) } else { Err(self.too_few()) }
     }
 
     /// Finishes the copy on this node while the replicas finish theirs. Waits until enough copies are safely on disk.
@@ -377,7 +396,7 @@ impl<'a> Replication<'a> {
         let begun = Instant::now();
         let (mut sealed, mut patience) = (false, self.deadline);
         while !sealed || self.forwards.iter().any(Option::is_some) {
-            if sealed && self.durable.len() + 1 >= self.quorum() {
+            if sealed && self.request.has_quorum(|node| self.is_durable(node)) {
                 patience = patience.min(Instant::now() + Duration::from_millis(STRAGGLER_WAIT_MS));
             }
             tokio::select! {
@@ -401,7 +420,7 @@ impl<'a> Replication<'a> {
                 self.node.record_latency(*replica, begun.elapsed());
             }
         }
-        if self.possible() < self.quorum() && !self.outdated.is_empty() {
+        if !self.is_possible() && !self.outdated.is_empty() {
             return Err(self.too_few());
         }
         let agreeing = self.durable.iter().filter(|(_, written)| written.checksum == checksum);

@@ -100,10 +100,6 @@ fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
     let (address, term, applied) = (summary.leader.address, summary.term, summary.applied);
     let (files, bytes) = (count(summary.files, "file", "files"), ByteCount(summary.file_bytes));
     let uploads = count(summary.open_uploads, "open upload", "open uploads");
-    let space = match summary.storage_alive {
-        0 => "unknown: no storage node is alive".to_owned(),
-        _ => format!("{} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes)),
-    };
     let copies = count(summary.pending_copies, "copy", "copies");
     labelled([
         ("cluster", summary.cluster.to_string()),
@@ -111,7 +107,7 @@ fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
         ("metadata", metadata(summary)),
         ("storage", storage(summary)),
         ("files", format!("{files}, {bytes}; {uploads}")),
-        ("space", space),
+        ("space", space(summary)),
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
         ("domains", domains(summary)),
@@ -130,6 +126,28 @@ fn health(summary: &ClusterSummary) -> String {
 
 fn verdict(summary: &ClusterSummary) -> &'static str {
     summary.severity().map_or("ok", Severity::word)
+}
+
+/// Describes the space for files, what limits it, and the space of the disks.
+fn space(summary: &ClusterSummary) -> String {
+    if summary.storage_alive == 0 {
+        return "unknown: no storage node is alive".to_owned();
+    }
+    let usable = &summary.usable;
+    let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
+    text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
+    if !usable.limited_by.is_empty() {
+        let (nodes, stranded) = (limiting_nodes(summary).join(", "), ByteCount(usable.stranded_bytes));
+        text += &format!(
+            "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
+            summary.replication
+        );
+    }
+    text
+}
+
+fn limiting_nodes(summary: &ClusterSummary) -> Vec<String> {
+    summary.usable.limited_by.iter().map(|node| NodeName::storage(*node).to_string()).collect()
 }
 
 /// Returns the numbers of failure domains, and the smallest kind of which there are too few for all copies.
@@ -336,6 +354,12 @@ fn json(summary: &ClusterSummary) -> Value {
         "unknown_bytes": summary.unknown_bytes,
         "capacity_bytes": has_storage.then_some(summary.capacity_bytes),
         "available_bytes": has_storage.then_some(summary.available_bytes),
+        "usable": has_storage.then(|| json!({
+            "total_bytes": summary.usable.total_bytes,
+            "free_bytes": summary.usable.free_bytes,
+            "stranded_bytes": summary.usable.stranded_bytes,
+            "limited_by": limiting_nodes(summary),
+        })),
         "replication": summary.replication,
         "domains": { "zones": summary.domains[0], "racks": summary.domains[1], "hosts": summary.domains[2] },
         "balance": { "state": repair.balance.state.word(), "moves": repair.balance.moves, "bytes": repair.balance.bytes },

@@ -147,6 +147,9 @@ fn way_out(why: WaitReason) -> &'static str {
         WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
         WaitReason::NoTarget => "start or add a storage node, or make room on one",
+        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
+            "start or add a host, or make room on the one without a copy"
+        }
         WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
         WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
             "wait, or raise the setting repair_share"

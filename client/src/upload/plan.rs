@@ -302,8 +302,8 @@ impl UploadPlan {
             return Err(ClientError::InvalidReply("a placement that was not requested"));
         }
         let group = self.open_group(placement.group, Epoch::FIRST);
-        let nodes = placement.nodes.len();
-        if placement.write_quorum == 0 || nodes < usize::from(placement.write_quorum) {
+        let (nodes, needed) = (placement.nodes.len(), placement.write_quorum.copies);
+        if needed == 0 || nodes < usize::from(needed) {
             return Err(ClientError::InvalidReply("a placement has fewer nodes than a write needs"));
         }
         if group.wanted.is_none_or(|wanted| placement.epoch < wanted) {

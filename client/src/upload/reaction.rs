@@ -24,7 +24,9 @@ impl Reaction {
             TransferFailure::Call(CallError::Refused(refusal)) => match refusal {
                 // The write in progress may be an earlier one of this upload, whose connection broke unnoticed.
                 Refusal::Overloaded | Refusal::WriteInProgress => Reaction::Retry,
-                Refusal::TooFewCopies { failed, .. } => Reaction::Replace { blamed: failed.clone() },
+                Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. } => {
+                    Reaction::Replace { blamed: failed.clone() }
+                }
                 // The node works; only the epoch or the token cannot be used any more.
                 Refusal::ConflictingContent
                 | Refusal::StaleEpoch { .. }

@@ -1,7 +1,7 @@
 //! Sends one chunk to its primary: the storage node that forwards the chunk to the other replicas.
 //!
 //! The client accepts an acknowledgement only if it has the checksum of the chunk and names enough of the nodes that
-//! were chosen for the chunk: a write quorum, which is a majority.
+//! were chosen for the chunk: a write quorum, which is a majority in enough failure domains.
 //!
 //! While a primary waits for its disk or the replicas, it sends a keep-alive message every 250 ms. So the client soon
 //! gives up on a silent primary, but gives up on a slow one only if other nodes are faster.
@@ -188,7 +188,7 @@ fn parts(piece: &Bytes) -> impl Iterator<Item = Bytes> {
     (0..piece.len()).step_by(PIECE_BYTES).map(|start| piece.slice(start..piece.len().min(start + PIECE_BYTES)))
 }
 
-/// Fails if the acknowledgement of a write has a wrong checksum, names fewer storage nodes than the write quorum, or
+/// Fails if the acknowledgement of a write has a wrong checksum, names no write quorum of storage nodes, or
 /// names a node that was not chosen for the chunk.
 fn check_written(placement: &GroupPlacement, chunk: &Chunk, written: &ChunkWritten) -> Result<(), TransferFailure> {
     if written.checksum != chunk.sums.checksum() {
@@ -197,10 +197,10 @@ fn check_written(placement: &GroupPlacement, chunk: &Chunk, written: &ChunkWritt
     let placed: BTreeSet<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
     let holders: BTreeSet<NodeId> = written.holders.iter().copied().collect();
     let fits = [holders.len(), written.proofs.len()] == [written.holders.len(); 2] && holders.is_subset(&placed);
-    if !fits || holders.len() < usize::from(placement.write_quorum) {
+    if !fits || !placement.has_quorum(|node| holders.contains(&node)) {
         return Err(TransferFailure::TooFewCopies {
             acknowledged: holders.intersection(&placed).count(),
-            needed: placement.write_quorum,
+            needed: placement.write_quorum.copies,
         });
     }
     Ok(())

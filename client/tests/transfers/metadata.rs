@@ -4,6 +4,7 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkIndex, ClusterId, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::mask::ChunkMask;
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::Token;
@@ -177,7 +178,8 @@ impl Metadata {
         nodes.extend(rest.take(missing));
         let tokens = vec![TOKEN; nodes.len()];
         let chunk_size = ChunkSize::default();
-        GroupPlacement { blob: blob(file), group, epoch, chunk_size, write_quorum: QUORUM, nodes, tokens }
+        let (write_quorum, domains) = (WriteQuorum::anywhere(QUORUM), vec![Default::default(); nodes.len()]);
+        GroupPlacement { blob: blob(file), group, epoch, chunk_size, write_quorum, nodes, domains, tokens }
     }
 
     fn allocate(&self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {

@@ -201,7 +201,7 @@ async fn write(storage: &Storage, all: &[Arc<Storage>], inbound: InboundRequest)
     }
     tokio::time::sleep(delay).await;
     let (_, replicas) = request.placement.primary_and_replicas(request.index).expect("a placement has nodes");
-    let write_quorum = request.placement.write_quorum;
+    let write_quorum = request.placement.write_quorum.copies;
     let mut holders: Vec<NodeId> = storage.keep(&request, &bytes, &sums).into_iter().collect();
     let mut checksum = sums.checksum();
     match storage.fault() {

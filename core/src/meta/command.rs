@@ -16,6 +16,7 @@ use crate::id::{BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnatio
 use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::location::Location;
 use crate::position::{LeadershipId, LogPosition};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
@@ -284,8 +285,8 @@ pub struct Allocation {
     pub epoch: Epoch,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// Number of durable copies that a write needs before it is acknowledged.
-    pub write_quorum: u8,
+    /// The durable copies that a write needs before it is acknowledged.
+    pub write_quorum: WriteQuorum,
     /// The assigned storage nodes. The chunk at position *i* of the group is sent to `nodes[i % nodes.len()]`, its
     /// primary, which forwards it to the others.
     pub nodes: Vec<NodeId>,

@@ -5,18 +5,18 @@
 
 use super::error::StateError;
 use super::group::{GroupRecord, NodeCopies};
-use super::node;
+use super::record::NodeRecord;
 use super::view::StateReader;
-use crate::id::{Incarnation, NodeId};
+use super::{node, quorum};
+use crate::id::NodeId;
+use crate::location::Domains;
 use crate::mask::ChunkMask;
-use crate::settings::write_quorum;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// Caches data of storage nodes during one query: the latest process start (incarnation), and the generation, which
-/// increases when a node registers with another data directory.
+/// Caches the records of storage nodes during one query.
 #[derive(Debug, Default)]
-pub struct StoreGenerations(BTreeMap<NodeId, Option<(u32, Incarnation)>>);
+pub struct StoreGenerations(BTreeMap<NodeId, Option<NodeRecord>>);
 
 impl StoreGenerations {
     /// Returns true if the node still has the store (data directory) with these copies.
@@ -24,8 +24,8 @@ impl StoreGenerations {
         Ok(self.verified(view, holder)?.is_some())
     }
 
-    /// Returns the chunks of a group that have enough copies for an acknowledged write. Copies in earlier data
-    /// directories of their nodes do not count.
+    /// Returns the chunks of a group that have a write quorum of copies. Copies in earlier data directories
+    /// of their nodes do not count.
     pub fn safe(
         &mut self,
         view: &dyn StateReader,
@@ -35,11 +35,14 @@ impl StoreGenerations {
         let mut counted = Vec::new();
         for holder in group.holders() {
             if self.counts(view, holder)? {
-                counted.push(holder.held);
+                counted.push((holder.held, self.domains(view, holder.node)?));
             }
         }
-        let quorum = usize::from(write_quorum(replication));
-        let is_safe = |slot: &u32| counted.iter().filter(|held| held.has(*slot)).count() >= quorum;
+        let quorum = quorum(view, replication)?;
+        let is_safe = |slot: &u32| {
+            let holders = counted.iter().filter(|(held, _)| held.has(*slot));
+            quorum.is_met(&holders.map(|(_, domains)| *domains).collect::<Vec<_>>())
+        };
         let safe = group.known().slots().filter(is_safe);
         Ok(safe.fold(ChunkMask::EMPTY, |safe, slot| safe.union(ChunkMask::of(slot))))
     }
@@ -49,7 +52,7 @@ impl StoreGenerations {
     pub fn present(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<Vec<NodeId>, StateError> {
         let mut present = Vec::new();
         for placed in &group.current().nodes {
-            if self.of(view, placed.node)?.is_some_and(|(generation, _)| generation == placed.generation) {
+            if self.of(view, placed.node)?.is_some_and(|node| node.generation == placed.generation) {
                 present.push(placed.node);
             }
         }
@@ -59,16 +62,20 @@ impl StoreGenerations {
     /// Returns the chunks whose copies the node has read back and checked since its process started. Returns `None` if
     /// the node no longer has the store with these copies.
     pub fn verified(&mut self, view: &dyn StateReader, holder: &NodeCopies) -> Result<Option<ChunkMask>, StateError> {
-        let now = self.of(view, holder.node)?.filter(|(generation, _)| *generation == holder.generation);
-        Ok(now.map(|(_, incarnation)| holder.verified_by(incarnation)))
+        let now = self.of(view, holder.node)?.filter(|node| node.generation == holder.generation);
+        Ok(now.map(|node| holder.verified_by(node.incarnation)))
     }
 
-    /// Returns the generation of a node's data directory and the latest incarnation of the node, or `None` if the node
-    /// has never registered.
-    fn of(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Option<(u32, Incarnation)>, StateError> {
+    /// Returns the failure domains of a node.
+    pub fn domains(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Domains, StateError> {
+        Ok(self.of(view, id)?.map(|node| node.location.domains()).unwrap_or_default())
+    }
+
+    /// Returns the record of a node, or `None` if the node has never registered.
+    fn of(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Option<&NodeRecord>, StateError> {
         Ok(match self.0.entry(id) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(vacant) => *vacant.insert(node(view, id)?.map(|node| (node.generation, node.incarnation))),
+            Entry::Occupied(known) => known.into_mut().as_ref(),
+            Entry::Vacant(vacant) => vacant.insert(node(view, id)?).as_ref(),
         })
     }
 }

@@ -15,7 +15,7 @@ use super::generation::StoreGenerations;
 use super::group::GroupRecord;
 use super::group_index::groups_in_store;
 use super::record::{ClusterRecord, Counters, FileRecord, FileState, read};
-use super::surplus::{is_complete, verified_elsewhere};
+use super::surplus::{is_complete, is_surplus};
 use super::view::StateReader;
 use super::{counters, key, node};
 use crate::id::{ChunkId, FileId, GroupIndex, NodeId};
@@ -132,12 +132,11 @@ impl Search<'_> {
         }
         let own = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
         let own = own.map(|holder| self.generations.verified(self.view, holder)).transpose()?.flatten();
-        let others = verified_elsewhere(self.view, &mut self.generations, (group, slot), self.owner, self.alive)?;
-        let replication = u32::from(record.replication);
+        let chunk = (group, slot, record.replication);
         Ok(match own {
             // The balancer chooses among the counted copies, because it knows the failure domains.
             Some(_) if self.alive.contains(&self.owner) => Verdict::Keep,
-            _ if others >= replication => Verdict::Surplus,
+            _ if is_surplus(self.view, &mut self.generations, chunk, self.owner, self.alive)? => Verdict::Surplus,
             None => Verdict::ReadBack,
             Some(_) => Verdict::Keep,
         })

@@ -3,9 +3,11 @@
 use super::error::MetadataError;
 use super::record::{ClusterRecord, NodeRecord};
 use super::transaction::Transaction;
-use super::{Initialise, RegisterNode, all_nodes, key};
+use super::{Initialise, RegisterNode, all_nodes, key, quorum};
 use crate::id::Incarnation;
-use crate::location::Location;
+use crate::limit::REPLICATION_MAX;
+use crate::location::{Domains, Location};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
 use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
@@ -36,6 +38,7 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
     if keys.contains(&SettingKey::Replication) && u64::from(asked) > nodes {
         return Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into());
     }
+    tx.counters.losses += u64::from(settings.write_domains_max > cluster.settings.write_domains_max);
     tx.put(key::CLUSTER.to_vec(), &ClusterRecord { settings: settings.clone(), ..cluster });
     Ok(settings)
 }
@@ -63,12 +66,29 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
         }
         None => (1, 0),
     };
+    let has_moved = known.as_ref().is_some_and(|known| known.location != location);
+    tx.counters.losses += u64::from(has_moved);
     let mode = known.map(|known| known.mode).filter(|mode| *mode != NodeMode::Removed);
-    tx.counters.storage_nodes += u64::from(mode.is_none());
+    let is_new = mode.is_none();
+    tx.counters.storage_nodes += u64::from(is_new);
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
     tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
+    if is_new || has_moved {
+        count_domains(tx)?;
+    }
     Ok(incarnation)
+}
+
+/// Counts the failure domains again, after a node has joined, moved or left. With more of them, chunks of open uploads may no
+/// longer have a write quorum.
+fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    let registered = all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
+    let domains = Domains::count(&registered.map(|node| node.location.domains()).collect::<Vec<_>>());
+    let (before, after) = (std::mem::replace(&mut tx.counters.domains, domains), domains);
+    let strictest = |domains| WriteQuorum::new(REPLICATION_MAX, domains, &ClusterSettings::default());
+    tx.counters.losses += u64::from(strictest(before) != strictest(after));
+    Ok(())
 }
 
 /// Changes the mode of a storage node. A removal works like a replaced store: all copies stop counting, and reports of the
@@ -78,11 +98,19 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
     if record.mode.stays() && !mode.stays() {
         let replication = tx.cluster()?.settings.replication;
-        let left = all_nodes(&tx.state)?.iter().filter(|other| other.node != node && other.mode.stays()).count();
+        let others = all_nodes(&tx.state)?.into_iter().filter(|other| other.node != node && other.mode.stays());
+        let others: Vec<Domains> = others.map(|other| other.location.domains()).collect();
+        let left = others.len();
         if left < usize::from(replication) {
             return Err(Refusal::NodeNeeded { replication, left: u32::try_from(left).unwrap_or(u32::MAX) }.into());
         }
+        // A drain would stop uploads, and bring the copies closer together than an acknowledgement allows.
+        if let Some(shortage) = quorum(&tx.state, replication)?.shortage(&others).filter(|_| mode == NodeMode::Draining)
+        {
+            return Err(Refusal::DomainNeeded(shortage).into());
+        }
     }
+    let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
     match (record.mode, mode) {
         (NodeMode::Removed, NodeMode::Removed) => {}
         (NodeMode::Removed, NodeMode::Active) => tx.counters.storage_nodes += 1,
@@ -96,5 +124,5 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         _ => {}
     }
     tx.put(key::node(node), &NodeRecord { mode, ..record });
-    Ok(())
+    if joins_or_leaves { count_domains(tx) } else { Ok(()) }
 }

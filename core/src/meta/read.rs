@@ -11,8 +11,9 @@ use super::view::{StateReader, scan_table};
 use super::{Allocation, CreatedUpload, key, removal, report, tree, upload, version};
 use crate::id::{BlobId, ClusterIdentity, GroupIndex, NodeId};
 use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX, STATE_TIME_BEHIND_MAX_MS};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
-use crate::settings::{ClusterSettings, write_quorum};
+use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use crate::token::TokenSecret;
 use crate::wire::metadata::{
@@ -29,8 +30,8 @@ pub enum PlacementNeed<T> {
     Needed {
         /// The number of storage nodes to choose: one for each copy.
         replication: u8,
-        /// The minimum number of storage nodes. With fewer, no write can be acknowledged.
-        write_quorum: u8,
+        /// The storage nodes without which no write can be acknowledged.
+        write_quorum: WriteQuorum,
     },
 }
 
@@ -117,7 +118,7 @@ pub fn creation_state(
     }
     version::claim(view, &request.name, request.replace)?;
     let replication = upload::copies_of_upload(view, request, &settings, counters(view)?.storage_nodes)?;
-    Ok(PlacementNeed::Needed { replication, write_quorum: write_quorum(replication) })
+    Ok(PlacementNeed::Needed { replication, write_quorum: quorum(view, replication)? })
 }
 
 /// Returns [`PlacementNeed::Needed`] if the leader has to choose storage nodes and propose
@@ -140,11 +141,17 @@ pub fn allocation_state(
         is_news |= view.get(&key)? != value;
     }
     Ok(match known.filter(|group| group.current().epoch >= request.epoch && !is_news) {
-        Some(group) => PlacementNeed::Done(upload::allocation(request.file, &record, request.group, &group)),
+        Some(group) => PlacementNeed::Done(upload::allocation(view, (request.file, &record), request.group, &group)?),
         None => {
-            PlacementNeed::Needed { replication: record.replication, write_quorum: write_quorum(record.replication) }
+            PlacementNeed::Needed { replication: record.replication, write_quorum: quorum(view, record.replication)? }
         }
     })
+}
+
+/// Returns the durable copies that a chunk with `replication` copies needs now for an acknowledgement.
+pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
+    let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
+    Ok(WriteQuorum::new(replication, counters(view)?.domains, &settings))
 }
 
 /// Returns the record of a storage node, or `None` if the node has never registered.

@@ -3,8 +3,12 @@
 //! A chunk is recorded if it was written in the current epoch of its group and has enough copies. Later reports of the
 //! same chunk and epoch only add copies. They are accepted even if other storage nodes were assigned to the group
 //! since, so that a repeated request has the same result.
+//!
+//! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
+//! does not accept them.
 
 use super::error::MetadataError;
+use super::generation::StoreGenerations;
 use super::group::GroupRecord;
 use super::record::{FileRecord, FileState, OpenFile, ShortChunk};
 use super::transaction::Transaction;
@@ -136,6 +140,7 @@ pub fn take(
         check_shape(report)?;
         let own = key::group(file, report.group);
         let mut group: GroupRecord = tx.get(&own)?.ok_or(Refusal::BadReport)?;
+        let mut is_new = false;
         for chunk in &report.chunks {
             let told = ReportedChunk::by_client(report.epoch, chunk);
             if !told.has_quorum(record.replication) {
@@ -145,13 +150,24 @@ pub fn take(
                 told.merge(&mut group, open.chunk_length(told.index, record.chunk_size))?;
             } else {
                 told.record(&mut group, open, record.chunk_size)?;
+                is_new = true;
             }
+        }
+        if is_new {
+            note_spread(tx, &group, record.replication)?;
         }
         tx.put_group(file, report.group, &group, record.replication)?;
     }
     if !reports.is_empty() {
         open.progress = tx.counters.time;
     }
+    Ok(())
+}
+
+/// Makes commits check their chunks if a chunk of this group has no write quorum of copies.
+fn note_spread(tx: &mut Transaction<'_>, group: &GroupRecord, replication: u8) -> Result<(), MetadataError> {
+    let safe = StoreGenerations::default().safe(&tx.state, group, replication)?;
+    tx.counters.losses += u64::from(safe != group.known());
     Ok(())
 }
 
@@ -202,6 +218,7 @@ fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) ->
     if taken.is_ok() {
         tx.put_group(report.chunk.blob.file, report.chunk.index.group(), &group, record.replication)?;
         if matches!(record.state, FileState::Open(_)) {
+            note_spread(tx, &group, record.replication)?;
             tx.put(file_key, &record);
         }
     }

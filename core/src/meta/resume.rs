@@ -186,6 +186,6 @@ fn open_group(
         chunks.push(RecordedChunk { index, epoch: placement.epoch, length, checksum });
     }
     let nodes = generations.present(view, &group)?;
-    let allocation = Allocation { nodes, ..upload::allocation(file, record, index, &group) };
+    let allocation = Allocation { nodes, ..upload::allocation(view, (file, record), index, &group)? };
     Ok(OpenGroup { allocation, chunks })
 }

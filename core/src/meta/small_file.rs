@@ -23,6 +23,7 @@ use super::upload::CompleteUpload;
 use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
 use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
 use crate::time::ClusterTime;
@@ -38,13 +39,13 @@ const CHUNK: ChunkIndex = ChunkIndex(0);
 /// Returns the storage nodes that the leader has chosen for the chunk of a small file. They accept no larger chunks than that
 /// of a small file.
 #[must_use]
-pub fn placement(blob: BlobId, chunk_size: ChunkSize, write_quorum: u8, nodes: Vec<NodeId>) -> Allocation {
+pub fn placement(blob: BlobId, chunk_size: ChunkSize, write_quorum: WriteQuorum, nodes: Vec<NodeId>) -> Allocation {
     let chunk_size = ChunkSize::try_from(SMALL_FILE_BYTES_MAX).map_or(chunk_size, |largest| largest.min(chunk_size));
     Allocation { blob, group: GroupIndex(0), epoch: Epoch::FIRST, chunk_size, write_quorum, nodes }
 }
 
-/// Checks that the leader has given out what a client brings back, and that all reported copies are proved. If one is not, the
-/// result names no copies, and the log entry is refused unless an earlier try has stored the file. `client` is the name in the
+/// Checks that the leader has given out what a client brings back, and that the reported copies are proved and are the
+/// write quorum that it has signed. If not, the result names no copies, and the log entry is refused unless an earlier try has stored the file. `client` is the name in the
 /// certificate of the client.
 ///
 /// # Errors
@@ -66,7 +67,9 @@ pub fn confirm(nodes: &StorageNodes, client: &str, request: StoreFile) -> Result
         let is_proved = |(holder, proof): (&NodeId, &CopyProof)| {
             nodes.key(*holder).is_some_and(|key| key.proves(id, placement.epoch, chunk.checksum, proof))
         };
-        if proofs.len() != chunk.holders.len() || !chunk.holders.iter().zip(&proofs).all(is_proved) {
+        // The quorum of the cluster can change. The signed one gives each try of the request the same result.
+        let has_quorum = placement.has_quorum(|node| chunk.holders.contains(&node));
+        if !has_quorum || proofs.len() != chunk.holders.len() || !chunk.holders.iter().zip(&proofs).all(is_proved) {
             chunk.holders.clear();
         }
     }

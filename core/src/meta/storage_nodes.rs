@@ -5,7 +5,7 @@ use super::record::NodeRecord;
 use super::view::{StateOverlay, StateReader};
 use super::{all_nodes, key, token_secret};
 use crate::id::{NodeId, StoreId};
-use crate::location::Domains;
+use crate::location::{DomainKind, Domains};
 use crate::token::{StoreKey, TokenSecret};
 use crate::wire::metadata::NodeMode;
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ pub struct StorageNodes {
     domains: BTreeMap<NodeId, Domains>,
     keys: BTreeMap<NodeId, StoreKey>,
     leader_key: Option<StoreKey>,
+    staying_hosts: usize,
 }
 
 impl StorageNodes {
@@ -27,6 +28,8 @@ impl StorageNodes {
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
         let nodes = all_nodes(view)?;
         let domains = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let staying = nodes.iter().filter(|record| record.mode.stays()).map(|record| record.location.domains());
+        let staying_hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
         let secret = token_secret(view)?;
         let key = |&NodeRecord { node, store, mode, .. }| {
             // A removed node gets a key that it does not know, so that it cannot prove copies any more.
@@ -34,7 +37,13 @@ impl StorageNodes {
         };
         let keys = nodes.iter().filter_map(key).collect();
         let records = nodes.into_iter().map(|record| (record.node, record)).collect();
-        Ok(StorageNodes { records, domains, keys, leader_key: secret.as_ref().map(TokenSecret::leader_key) })
+        Ok(StorageNodes {
+            records,
+            domains,
+            keys,
+            staying_hosts,
+            leader_key: secret.as_ref().map(TokenSecret::leader_key),
+        })
     }
 
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
@@ -65,6 +74,12 @@ impl StorageNodes {
     /// Returns the nodes that stay in the cluster, with their failure domains.
     pub fn staying(&self) -> impl Iterator<Item = (NodeId, Domains)> {
         self.iter().filter(|record| record.mode.stays()).map(|record| (record.node, self.domains(record.node)))
+    }
+
+    /// Returns the number of hosts of the nodes that stay in the cluster.
+    #[must_use]
+    pub fn staying_hosts(&self) -> usize {
+        self.staying_hosts
     }
 
     /// Returns the key with which metadata leaders sign what clients bring back to them, or `None` if the cluster is not

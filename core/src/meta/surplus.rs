@@ -3,7 +3,7 @@
 //! A surplus copy arises when a copy moves, a file needs fewer copies, or a node returns after its copies were replaced.
 //! The node asks before it deletes such a
 //! copy. The log entry that permits this first removes the copy from the records, and only if enough other copies were
-//! read back by nodes that are alive. So there is no moment at which a recorded copy is being deleted.
+//! read back by nodes that are alive, in enough failure domains. So there is no moment at which a recorded copy is being deleted.
 //!
 //! Late messages must not count the deleted copy again. Two marks prevent this: [`GroupRecord::drop_copy`] closes the group
 //! to reports of uploads, and [`NodeRecord::drops`](super::NodeRecord::drops) makes receipts of earlier orders obsolete.
@@ -17,26 +17,35 @@ use super::view::StateReader;
 use super::{UncountCopies, key};
 use crate::id::NodeId;
 use crate::limit::DROPPED_COPIES_MAX;
+use crate::quorum::keeps_spread;
 use crate::refusal::Refusal;
 use crate::wire::membership::{DroppedCopies, InventoryRecord};
 use std::collections::BTreeSet;
 
-/// Counts the copies of the chunk at position `slot` of a group that other nodes than `node` have read back since their start.
-/// Only the nodes in `alive` count.
-pub fn verified_elsewhere(
+/// Returns true if the chunk at position `slot` of a group does not need its copy on `node`: other nodes have read back
+/// `replication` copies since their start, and these span enough failure domains. Only the nodes in `alive` count.
+pub fn is_surplus(
     view: &dyn StateReader,
     generations: &mut StoreGenerations,
-    (group, slot): (&GroupRecord, u32),
+    (group, slot, replication): (&GroupRecord, u32, u8),
     node: NodeId,
     alive: &BTreeSet<NodeId>,
-) -> Result<u32, StateError> {
-    let mut copies = 0;
+) -> Result<bool, StateError> {
+    let mut others = Vec::new();
     for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
-        if let Some(verified) = generations.verified(view, holder)? {
-            copies += u32::from(verified.has(slot) && alive.contains(&holder.node));
+        if generations
+            .verified(view, holder)?
+            .is_some_and(|verified| verified.has(slot) && alive.contains(&holder.node))
+        {
+            others.push(holder.node);
         }
     }
-    Ok(copies)
+    if others.len() < usize::from(replication) {
+        return Ok(false);
+    }
+    let copies = [node].into_iter().chain(others).map(|node| generations.domains(view, node));
+    let copies = copies.collect::<Result<Vec<_>, _>>()?;
+    Ok(keeps_spread(replication, &copies, &copies[1..]))
 }
 
 /// Removes surplus copies on a storage node from the records, so that the node can delete them.
@@ -77,8 +86,7 @@ fn drop_copy(
     if group.placement_of(slot).is_none_or(|placement| placement.epoch != record.epoch) {
         return Ok(false);
     }
-    let others = verified_elsewhere(&tx.state, generations, (&group, slot), node, alive)?;
-    if others < u32::from(file.replication) {
+    if !is_surplus(&tx.state, generations, (&group, slot, file.replication), node, alive)? {
         return Ok(false);
     }
     group.drop_copy(slot, node);

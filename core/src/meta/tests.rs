@@ -5,6 +5,7 @@ mod copies;
 mod cost;
 mod decoding;
 mod directory;
+mod domains;
 mod edit;
 mod extent;
 mod group_facts;
@@ -38,6 +39,7 @@ use crate::id::{
 };
 use crate::name::FileName;
 use crate::position::LeadershipId;
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::{ClusterTime, WallTime};

@@ -25,6 +25,8 @@ pub struct Counters {
     pub open_uploads: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
+    /// Number of zones, racks and hosts that these nodes are in.
+    pub domains: [usize; 3],
     /// Number of administrative requests whose results are kept for retries.
     pub requests: u64,
     /// Total size of the kept request results in bytes, with their keys.
@@ -56,7 +58,7 @@ pub struct Counters {
     /// Total size of the freed content whose chunks may still exist, in bytes, without replication.
     pub freed_bytes: u64,
     /// How often recorded copies were lost, because a node registered with another data directory or a copy was missing
-    /// or damaged. A commit checks the copies of its chunks only if this number has changed.
+    /// or damaged, or may have become too few for the write quorum. A commit checks the copies of its chunks only if this number has changed.
     pub losses: u64,
     /// Ids of file versions that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
@@ -98,6 +100,7 @@ impl Default for Counters {
             file_bytes: 0,
             open_uploads: 0,
             storage_nodes: 0,
+            domains: [0; 3],
             requests: 0,
             request_bytes: 0,
             first_request: 0,

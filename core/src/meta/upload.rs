@@ -10,7 +10,9 @@ use super::record::{
 };
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{Allocation, CreateUpload, CreatedUpload, PlaceGroup, edit, key, removal, report, resume, tree, version};
+use super::{
+    Allocation, CreateUpload, CreatedUpload, PlaceGroup, edit, key, quorum, removal, report, resume, tree, version,
+};
 use super::{extent, replication};
 use crate::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
 use crate::name::FileName;
@@ -61,7 +63,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         extended: ExtendedAttributes::default(),
     };
     let group = placed.map(|nodes| GroupRecord::new(Epoch::FIRST, nodes));
-    let first_group = group.as_ref().map(|group| allocation(file, &record, GroupIndex(0), group));
+    let first_group = group.as_ref().map(|group| allocation(&tx.state, (file, &record), GroupIndex(0), group));
+    let first_group = first_group.transpose()?;
     if let Some(group) = &group {
         tx.put_group(file, GroupIndex(0), group, replication)?;
     }
@@ -94,7 +97,7 @@ pub fn created(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<Crea
     let Some(file) = read::<FileId>(view, &key::nonce(nonce))? else { return Ok(None) };
     let record: FileRecord = read_referred(view, &key::file(file))?;
     let group: Option<GroupRecord> = read(view, &key::group(file, GroupIndex(0)))?;
-    let first_group = group.map(|group| allocation(file, &record, GroupIndex(0), &group));
+    let first_group = group.map(|group| allocation(view, (file, &record), GroupIndex(0), &group)).transpose()?;
     Ok(Some(CreatedUpload { file, replication: record.replication, first_group }))
 }
 
@@ -123,7 +126,7 @@ pub fn allocate(tx: &mut Transaction<'_>, command: &PlaceGroup) -> Result<Alloca
             group
         }
     };
-    let allocation = allocation(request.file, &record, request.group, &group);
+    let allocation = allocation(&tx.state, (request.file, &record), request.group, &group)?;
     tx.put(key::file(request.file), &FileRecord { state: FileState::Open(open), ..record });
     Ok(allocation)
 }
@@ -299,7 +302,7 @@ fn check_complete(open: &OpenFile, chunk_size: ChunkSize, size: u64) -> Result<(
 }
 
 /// Fails if a reported chunk no longer has enough copies for an acknowledged write. Since the upload was opened, nodes
-/// may have registered with other data directories, or copies may have been found missing or damaged.
+/// may have registered with other data directories, copies may have been found missing or damaged, or hosts may have joined.
 fn check_copies(
     view: &dyn StateReader,
     file: FileId,
@@ -355,14 +358,19 @@ pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<
 }
 
 /// Returns the storage nodes that are currently assigned to a group, for the reply to a client.
-pub fn allocation(file: FileId, record: &FileRecord, index: GroupIndex, group: &GroupRecord) -> Allocation {
+pub fn allocation(
+    view: &dyn StateReader,
+    (file, record): (FileId, &FileRecord),
+    index: GroupIndex,
+    group: &GroupRecord,
+) -> Result<Allocation, StateError> {
     let current = group.current();
-    Allocation {
+    Ok(Allocation {
         blob: record.blob(file),
         group: index,
         epoch: current.epoch,
         chunk_size: record.chunk_size,
-        write_quorum: write_quorum(record.replication),
+        write_quorum: quorum(view, record.replication)?,
         nodes: current.nodes.iter().map(|placed| placed.node).collect(),
-    }
+    })
 }

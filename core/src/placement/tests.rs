@@ -15,6 +15,23 @@ fn candidate(node: u64, available_gib: u64) -> PlacementCandidate {
     }
 }
 
+/// Chooses `needed` to `wanted` nodes in a cluster with one host.
+fn choose(
+    candidates: &[PlacementCandidate],
+    wanted: usize,
+    needed: usize,
+    excluded: &[NodeId],
+    seed: u64,
+) -> Result<Vec<NodeId>, Refusal> {
+    let quorum = WriteQuorum::anywhere(needed.try_into().unwrap());
+    super::choose(
+        candidates,
+        PlacementGoal { replication: wanted.try_into().unwrap(), quorum, hosts: 1 },
+        excluded,
+        seed,
+    )
+}
+
 /// Returns how often each node is chosen in `rounds` choices.
 fn tally(candidates: &[PlacementCandidate], wanted: usize, rounds: u64) -> BTreeMap<u64, u64> {
     let mut tally = BTreeMap::new();
@@ -77,7 +94,47 @@ fn too_few_candidates_are_refused() {
     assert_eq!(choose(&[], 0, 0, &[], 0), Ok(vec![]));
 }
 
+#[test]
+fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
+    let on_host = |node: u64| PlacementCandidate { domains: Domains([0, 0, node.div_ceil(2)]), ..candidate(node, 9) };
+    let all = [1, 2, 3, 4].map(on_host);
+    let hosts = |candidates: &[PlacementCandidate], hosts: usize, excluded: &[u64], seed| {
+        let goal = PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
+        let excluded: Vec<_> = excluded.iter().copied().map(NodeId).collect();
+        let chosen = super::choose(candidates, goal, &excluded, seed)?;
+        Ok((chosen.len(), chosen.iter().map(|node| node.0.div_ceil(2)).collect::<BTreeSet<_>>().len()))
+    };
+    for seed in 0..100 {
+        assert_eq!(hosts(&all, 2, &[], seed), Ok((3, 2)));
+        assert_eq!(hosts(&all, 2, &[3, 4], seed), Ok((3, 2)), "the quorum needs an excluded node");
+        assert_eq!(hosts(&all, 3, &[], seed), Ok((2, 2)), "the third copy waits for the third host");
+        assert!(matches!(hosts(&all[..2], 3, &[], seed), Err(Refusal::TooFewDomains(_))));
+    }
+}
+
 proptest! {
+    #[test]
+    fn a_choice_is_a_write_quorum_whenever_the_candidates_are_one(
+        places in prop::collection::vec((0_u64..3, 0_u64..2, 0_u64..2, any::<bool>()), 0..12),
+        excluded in prop::collection::vec(0_u64..12, 0..8),
+        replication in 1_u8..9,
+        seed: u64,
+    ) {
+        let place = |(node, (zone, rack, host, fresh)): (u64, (u64, u64, u64, bool))| {
+            let domains = Domains([zone, zone * 2 + rack, zone * 4 + rack * 2 + host]);
+            PlacementCandidate { domains, fresh, ..candidate(node, 9) }
+        };
+        let candidates: Vec<_> = (0..).zip(places).map(place).collect();
+        let goal = PlacementGoal { replication, quorum: WriteQuorum::within(replication, [3, 6, 12]), hosts: 12 };
+        let excluded: Vec<_> = excluded.into_iter().map(NodeId).collect();
+        let chosen = super::choose(&candidates, goal, &excluded, seed);
+        prop_assert_eq!(chosen.is_ok(), goal.quorum.is_met(&domains(&candidates)));
+        if let Ok(chosen) = chosen {
+            let taken: Vec<_> = candidates.iter().filter(|it| chosen.contains(&it.node)).map(|it| it.domains).collect();
+            prop_assert!(goal.quorum.is_met(&taken) && taken.len() <= replication.into());
+        }
+    }
+
     #[test]
     fn a_choice_is_distinct_sufficient_and_a_function_of_its_seed(
         nodes in prop::collection::btree_map(0_u64..20, (any::<u64>(), any::<u32>(), any::<bool>()), 0..20),

@@ -11,6 +11,7 @@ use super::{
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
 use crate::location::{self, Domains};
+use crate::quorum::keeps_spread;
 use crate::settings::ClusterSettings;
 use crate::wire::membership::{CopyReason, InventoryRecord, OrderTask};
 use serde::{Deserialize, Serialize};
@@ -208,7 +209,7 @@ impl Balancer {
         {
             return Err(WaitReason::UnderWay);
         }
-        let (from, to, reason) = self.best_move(chunk, view, leases).ok_or(WaitReason::NoTarget)?;
+        let (from, to, reason) = self.best_move(chunk, replication, view, leases).ok_or(WaitReason::NoTarget)?;
         let busy = leases.busy(to);
         // Half of a node's limit is left for repair. A node that receives copies is not permitted to delete any.
         if !has_room(2 * busy.takes, 2 * busy.taken_bytes, chunk.length) || self.deleting.contains_key(&to) {
@@ -231,6 +232,7 @@ impl Balancer {
     fn best_move(
         &self,
         chunk: &ChunkFacts,
+        replication: u8,
         view: &ClusterView<'_>,
         leases: &OrderLeases,
     ) -> Option<(NodeId, NodeId, CopyReason)> {
@@ -251,14 +253,16 @@ impl Balancer {
                 free.iter().min_by_key(|(_, target, _, part)| (target.overlap(&others), *part))?;
             let (before, after) = (domains[place].overlap(&others), target.overlap(&others));
             let balances = after == before && own.can_give(*fill, bytes.max(self.settings.rebalance_min_mib << 20));
-            (after < before || balances).then_some((after < before, own.part(), *from, *to))
+            let is_safe = || keeps_spread(replication, &domains, &[&others[..], &[*target]].concat());
+            ((after < before || balances) && is_safe()).then_some((after < before, own.part(), *from, *to))
         });
         let (spreads, _, from, to) = moves.max()?;
         Some((from, to, if spreads { CopyReason::Misplaced } else { CopyReason::Rebalance }))
     }
 
     /// Chooses the copies to delete of those chunks that have too many, if all were read back: unreachable ones, then
-    /// the ones that share most failure domains with others, then the ones on the fullest nodes.
+    /// the ones that share most failure domains with others, then the ones on the fullest nodes. Never chooses a copy
+    /// that the spread over failure domains needs.
     pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
         for chunk in group.chunks.iter().filter(|chunk| group.has_surplus(chunk, view.nodes)) {
             let mut holders: Vec<_> = chunk.in_service(view.nodes).collect();
@@ -273,7 +277,9 @@ impl Balancer {
             while holders.len() > usize::from(group.replication) {
                 let domains: Vec<Domains> = holders.iter().map(|(_, node)| node.domains).collect();
                 holders.sort_by_key(|(copy, node)| {
+                    let place = domains.iter().position(|domains| *domains == node.domains).unwrap_or(0);
                     (
+                        keeps_spread(group.replication, &domains, &location::others(&domains, place)),
                         !node.is_reachable,
                         node.domains.overlap(&domains),
                         moved == Some(&copy.node),

@@ -1,12 +1,14 @@
 //! The repair planner: a pure function that decides which copies to make and which to check.
 
 use super::lease::NodeWorkload;
+use super::stand_in::{StandInRule, has_plenty_of_room};
 use super::{ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX, REPAIR_COPIES_PER_NODE_MAX,
     REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
 };
+use crate::location::DomainKind;
 use crate::placement::{self, PlacementCandidate};
 use crate::settings::write_quorum;
 use crate::time::ClusterTime;
@@ -75,13 +77,25 @@ pub enum WaitReason {
     UnderWay,
     /// The missing copies are on nodes that are away for maintenance.
     Maintenance,
+    /// Only hosts that have a copy can take another one, and another host may return soon.
+    HostAwaited,
+    /// Only hosts that have a copy can take another one, and they need their room for uploads.
+    HostsTooFull,
 }
 
 impl WaitReason {
     /// Returns true if the wait may last until a node recovers, joins or changes its mode.
     #[must_use]
     pub fn is_stuck(self) -> bool {
-        matches!(self, WaitReason::NoCopyLeft | WaitReason::NoSource | WaitReason::NoTarget | WaitReason::Maintenance)
+        matches!(
+            self,
+            WaitReason::NoCopyLeft
+                | WaitReason::NoSource
+                | WaitReason::NoTarget
+                | WaitReason::Maintenance
+                | WaitReason::HostAwaited
+                | WaitReason::HostsTooFull
+        )
     }
 
     /// Returns true if the copy can be planned as soon as another one has finished.
@@ -105,6 +119,10 @@ impl fmt::Display for WaitReason {
             WaitReason::ClusterBusy => "the cluster is at its limit of concurrent copies",
             WaitReason::UnderWay => "copies are in progress",
             WaitReason::Maintenance => "a node with a copy is in maintenance",
+            WaitReason::HostAwaited => {
+                "no other host can take a copy, and a second copy on one host is made only later"
+            }
+            WaitReason::HostsTooFull => "no other host can take a copy, and the others are too full for second copies",
         })
     }
 }
@@ -137,6 +155,7 @@ struct ChunkNeed<'g> {
     needs_one: bool,
     missing: u32,
     wait: Option<WaitReason>,
+    stand_ins: StandInRule,
 }
 
 /// Plans the copies to make and to check for `groups`. Records each new order in `leases`, so that it is not planned
@@ -145,9 +164,11 @@ struct ChunkNeed<'g> {
 /// Each group comes with the time when it was first found to need repair, on the clock of [`ClusterView::now`].
 #[must_use]
 pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leases: &mut OrderLeases) -> RepairPlan {
+    let staying = situation.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains);
+    let hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
     let mut needs: Vec<ChunkNeed<'_>> = Vec::new();
     for (group, since) in groups.iter().filter(|(group, _)| group.purpose != FileStatus::Gone) {
-        let missing = group.chunks.iter().filter_map(|chunk| need(group, chunk, *since, situation, leases));
+        let missing = group.chunks.iter().filter_map(|chunk| need(group, chunk, *since, hosts, situation, leases));
         needs.extend(missing);
     }
     needs.sort_by_key(|need| (need.live, need.removed, need.chunk.chunk));
@@ -181,11 +202,12 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
 }
 
 /// Returns the missing copies of a chunk, or `None` if no copy is missing. The result has a reason to wait if the
-/// copies cannot be made now. Limits on concurrent copies are checked later.
+/// copies cannot be made now. Limits on concurrent copies are checked later. `hosts` is the number of hosts that stay.
 fn need<'g>(
     group: &GroupFacts,
     chunk: &'g ChunkFacts,
     since: Duration,
+    hosts: usize,
     situation: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
@@ -222,6 +244,7 @@ fn need<'g>(
         needs_one: missing == 1,
         missing: if unplanned == 0 { missing } else { unplanned },
         wait,
+        stand_ins: StandInRule { replication: group.replication, hosts, waited: situation.now.saturating_sub(since) },
     })
 }
 
@@ -244,7 +267,7 @@ fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterVi
 /// Plans one copy of a chunk. Returns the order and the node that sends the copy, or the reason why the chunk has to
 /// wait.
 fn next_copy(
-    &ChunkNeed { chunk, needs_one, .. }: &ChunkNeed<'_>,
+    &ChunkNeed { chunk, needs_one, stand_ins, .. }: &ChunkNeed<'_>,
     situation: &ClusterView<'_>,
     leases: &mut OrderLeases,
 ) -> Result<(NodeId, OrderTask), WaitReason> {
@@ -252,7 +275,7 @@ fn next_copy(
         return Err(WaitReason::ClusterBusy);
     }
     let source = source(chunk, situation, leases)?;
-    let target = target(chunk, situation, leases)?;
+    let target = target(chunk, stand_ins, situation, leases)?;
     let (replaces, reason) = replaced(chunk, situation, leases);
     let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
     order_copy(chunk, (source, target), (replaces, reason), situation, leases)
@@ -319,13 +342,19 @@ fn answering<'c>(
 /// Chooses the node that receives a copy. It is in the best failure domain, even if the copy has to wait for it;
 /// only a chunk with a single copy does not wait. Nodes with more free space are more likely.
 /// The choice is pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
-fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> Result<NodeId, WaitReason> {
+fn target(
+    chunk: &ChunkFacts,
+    stand_ins: StandInRule,
+    situation: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> Result<NodeId, WaitReason> {
     let holders = chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
     let excluded: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, situation.now)).collect();
     let mut taken = chunk.domains(situation.nodes);
     let coming = leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
     taken.extend(coming.filter_map(|node| Some(situation.nodes.get(&node)?.domains)));
     let (mut best, is_urgent) = (None, chunk.live(situation.nodes) < 2);
+    let (stand_ins_wait, mut why_none) = (stand_ins.wait(chunk, &taken, situation.nodes), WaitReason::NoTarget);
     let mut free = Vec::with_capacity(situation.nodes.len());
     for (node, facts, busy) in leases.with_workloads(situation.nodes) {
         let available_bytes = facts.available_bytes.saturating_sub(busy.taken_bytes);
@@ -334,8 +363,14 @@ fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
             && facts.mode.stays()
             && available_bytes >= u64::from(chunk.length)
             && !excluded.contains(&node);
+        let is_stand_in = is_fit && stand_ins.applies(facts, &taken);
+        let is_tight = || !has_plenty_of_room(facts, busy.taken_bytes + u64::from(chunk.length));
+        if is_stand_in && let Some(why) = stand_ins_wait.or_else(|| is_tight().then_some(WaitReason::HostsTooFull)) {
+            why_none = why;
+            continue;
+        }
         let is_free = has_room(busy.takes, busy.taken_bytes, chunk.length);
-        let rank = (!facts.is_reachable, is_urgent && !is_free, facts.domains.overlap(&taken));
+        let rank = (!facts.is_reachable, is_stand_in, is_urgent && !is_free, facts.domains.overlap(&taken));
         if is_fit && best.is_none_or(|best| rank < best) {
             best = Some(rank);
             free.clear();
@@ -353,10 +388,9 @@ fn target(chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases)
         }
     }
     if best.is_none() {
-        return Err(WaitReason::NoTarget);
+        return Err(why_none);
     }
-    let chosen = placement::choose(&free, 1, 0, &[], seed(chunk));
-    chosen.ok().and_then(|chosen| chosen.first().copied()).ok_or(WaitReason::TargetsBusy)
+    placement::choose_one(&free, seed(chunk)).ok_or(WaitReason::TargetsBusy)
 }
 
 /// Returns the random seed for choosing the node that receives a copy. It depends only on the chunk.

@@ -36,6 +36,8 @@ pub enum SettingKey {
     RebalanceMinMib,
     /// See [`ClusterSettings::drain_after_errors`].
     DrainAfterErrors,
+    /// See [`ClusterSettings::write_domains_max`].
+    WriteDomainsMax,
 }
 
 /// The unit of a cluster setting.
@@ -190,6 +192,15 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         relation: None,
         about: "damaged chunks and read errors within a day after which a storage node is drained; 0 for never",
     },
+    ClusterSetting {
+        key: SettingKey::WriteDomainsMax,
+        name: "write_domains_max",
+        unit: SettingUnit::Count,
+        min: 1,
+        max: REPLICATION_MAX as u64,
+        relation: None,
+        about: "an acknowledgement needs at most this many hosts, racks or zones; with 1, the loss of one host can lose files",
+    },
 ];
 
 impl SettingKey {
@@ -257,6 +268,7 @@ impl ClusterSettings {
             SettingKey::RebalanceMibPerS => self.rebalance_mib_per_s,
             SettingKey::RebalanceMinMib => self.rebalance_min_mib,
             SettingKey::DrainAfterErrors => self.drain_after_errors,
+            SettingKey::WriteDomainsMax => self.write_domains_max,
         }
     }
 
@@ -279,6 +291,7 @@ impl ClusterSettings {
             SettingKey::RebalanceMibPerS => self.rebalance_mib_per_s = value,
             SettingKey::RebalanceMinMib => self.rebalance_min_mib = value,
             SettingKey::DrainAfterErrors => self.drain_after_errors = value,
+            SettingKey::WriteDomainsMax => self.write_domains_max = value,
         }
         Ok(())
     }

@@ -81,8 +81,8 @@ fn entries(mut reply: ReplyDirectoryPlus, volume: &Volume, (directory, offset): 
 /// Reports how much fits into files with the cluster's number of copies.
 fn space(reply: ReplyStatfs, _: &Volume, cluster: ClusterSummary) {
     const BLOCK_BYTES: u32 = 4096;
-    let blocks = |bytes: u64| bytes / u64::from(cluster.replication.max(1)) / u64::from(BLOCK_BYTES);
-    let (total, free) = (blocks(cluster.capacity_bytes), blocks(cluster.available_bytes));
+    let blocks = |bytes: u64| bytes / u64::from(BLOCK_BYTES);
+    let (total, free) = (blocks(cluster.usable.total_bytes), blocks(cluster.usable.free_bytes));
     reply.statfs(total, free, free, cluster.files + free, free, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
 }
 

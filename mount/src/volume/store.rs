@@ -9,10 +9,11 @@ use crate::state::{InodeState, StoredEntry};
 use bytes::Bytes;
 use dfs_client::{ClientError, FileInfo, FileName, FileTarget, Replace, Source, StagedUpload, UploadRequest};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT, PEER_BACKOFF};
+use dfs_core::location::Domains;
 use dfs_core::merge::{plan_version, uploaded_bytes};
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
-use dfs_core::settings::write_quorum;
 use dfs_core::wire::metadata::{Edit, EditTarget, EditedRange, Health, ListEntry};
 use dfs_transport::world::OwnedTask;
 use fuser::Errno;
@@ -244,28 +245,33 @@ impl Volume {
             uploaded = upload => uploaded,
             () = full => return Err(Errno::ENOSPC),
         };
-        let lacks_nodes =
-            matches!(uploaded, Err(ClientError::TooFewNodes { .. } | ClientError::ChunkUnwritable { .. }));
+        let lacks_nodes = matches!(
+            uploaded,
+            Err(ClientError::TooFewNodes { .. } | ClientError::TooFewDomains(_) | ClientError::ChunkUnwritable { .. })
+        );
         if lacks_nodes && is_full().await { Err(Errno::ENOSPC) } else { uploaded.map_err(errno) }
     }
 
     /// Returns true if storage nodes are full, and too few others are left for a write to the file `name`.
     async fn is_full(&self, name: &FileName) -> Result<bool, ClientError> {
         let mut nodes = self.client.nodes().await?.storage;
+        let registered = Domains::count(&nodes.iter().map(|node| node.location.domains()).collect::<Vec<_>>());
         nodes.retain(|node| node.mode.stays() && node.health != Health::Dead);
-        let full = nodes.iter().filter(|node| node.load.is_some_and(|load| load.refuses_chunks)).count();
-        if full == 0 {
+        let with_room = nodes.iter().filter(|node| !node.load.is_some_and(|load| load.refuses_chunks));
+        let with_room: Vec<Domains> = with_room.map(|node| node.location.domains()).collect();
+        if with_room.len() == nodes.len() {
             return Ok(false);
         }
+        let settings = self.client.settings().await?;
         let mut path = Some(name.as_str());
         let copies = loop {
-            let Some(name) = path else { break self.client.settings().await?.replication };
+            let Some(name) = path else { break settings.replication };
             match self.client.replication(FileName::new(name)?).await {
                 Err(ClientError::NotFound { .. }) => path = name.rsplit_once('/').map(|(directory, _)| directory),
                 found => break found?.copies,
             }
         };
-        Ok(nodes.len() - full < write_quorum(copies).into())
+        Ok(!WriteQuorum::new(copies, registered, &settings).is_met(&with_room))
     }
 }
 

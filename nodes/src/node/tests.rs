@@ -231,7 +231,7 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
 
     let content: Vec<u8> = (0..200_000_u32).map(|place| (place % 251) as u8).collect();
     let (commit, request, to) = client.create("a/b", content.len()).await;
-    assert_eq!((request.placement.nodes.len(), request.placement.write_quorum), (3, 2));
+    assert_eq!((request.placement.nodes.len(), request.placement.write_quorum.copies), (3, 2));
     let written = client.write(&request, to, &content).await.unwrap();
     assert_eq!(written.checksum, ChunkSums::of(&content).checksum());
     assert!(written.holders.len() >= 2);

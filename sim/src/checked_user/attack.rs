@@ -7,7 +7,9 @@ use crate::verdict::{Failure, Verdict};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, ChunkIndex, FileId, GroupIndex, NodeId, Role, UploadNonce};
 use dfs_core::limit::CHUNK_BYTES_MAX;
+use dfs_core::location::Domains;
 use dfs_core::name::FileName;
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::token::CopyProof;
@@ -42,7 +44,8 @@ impl CheckedUser<'_> {
                 group: group.group,
                 epoch: group.epoch.next(),
                 chunk_size: ChunkSize::default(),
-                write_quorum: 1,
+                write_quorum: WriteQuorum::anywhere(1),
+                domains: vec![Default::default()],
                 nodes: vec![*node],
                 tokens: vec![token],
             };
@@ -83,7 +86,14 @@ impl CheckedUser<'_> {
         let stretched = [
             (next.chunk(0), GroupPlacement { group: next, ..placed.clone() }),
             (ChunkIndex(0), GroupPlacement { epoch: placed.epoch.next(), ..placed.clone() }),
-            (ChunkIndex(0), GroupPlacement { write_quorum: placed.write_quorum - 1, ..placed.clone() }),
+            (
+                ChunkIndex(0),
+                GroupPlacement {
+                    write_quorum: WriteQuorum::anywhere(placed.write_quorum.copies - 1),
+                    ..placed.clone()
+                },
+            ),
+            (ChunkIndex(0), GroupPlacement { domains: (1..=8).map(|id| Domains([id; 3])).collect(), ..placed.clone() }),
             (ChunkIndex(0), GroupPlacement { chunk_size: largest, ..placed.clone() }),
             (ChunkIndex(0), GroupPlacement { nodes, ..placed.clone() }),
         ];

@@ -117,6 +117,11 @@ impl Member {
         }
     }
 
+    /// Returns the name of the host that a storage node shares with others. It is empty if the node has its own.
+    pub fn host(&self) -> &str {
+        &self.settings.location.host
+    }
+
     /// Puts a storage node into a zone, from its next start on.
     pub fn set_zone(&mut self, zone: u64) {
         self.settings.location.zone = zone.to_string();

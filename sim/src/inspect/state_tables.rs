@@ -21,6 +21,8 @@ pub struct StateTables {
     pub counters: Counters,
     /// The file ids that recoveries of the metadata have skipped.
     pub skipped: Vec<Range<FileId>>,
+    /// The setting of this name, if the cluster is initialised.
+    pub write_domains_max: Option<u64>,
     /// File ids by parent directory and name.
     pub file_entries: BTreeMap<(DirectoryId, String), FileId>,
     /// Directory ids by parent directory and name.
@@ -101,7 +103,10 @@ impl StateTables {
         match record(key, value)? {
             None | Some(StateRecord::TokenSecret(_) | StateRecord::Event(..)) => {}
             Some(StateRecord::Leadership(_) | StateRecord::Abandoned(_)) => {}
-            Some(StateRecord::Cluster(cluster)) => self.skipped = if exists { cluster.skipped } else { Vec::new() },
+            Some(StateRecord::Cluster(cluster)) => {
+                self.write_domains_max = exists.then_some(cluster.settings.write_domains_max);
+                self.skipped = if exists { cluster.skipped } else { Vec::new() };
+            }
             Some(StateRecord::Counters(counters)) => {
                 self.counters = if exists { counters } else { Counters::default() };
             }

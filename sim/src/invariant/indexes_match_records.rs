@@ -7,6 +7,7 @@
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
 use dfs_core::id::{FileId, GroupIndex};
+use dfs_core::location::Domains;
 use dfs_core::meta::inspect::FileState;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
@@ -75,8 +76,10 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     facts += compare("files", &counters.files, &files)?;
     facts += compare("bytes of files", &counters.file_bytes, &bytes)?;
     facts += compare("bytes of removed files", &counters.removed_bytes, &removed_bytes)?;
-    let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed).count();
-    facts += compare("storage nodes", &counters.storage_nodes, &(nodes as u64))?;
+    let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed);
+    let nodes: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
+    facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
+    facts += compare("failure domains", &counters.domains, &Domains::count(&nodes))?;
     let next_receipt = tables.receipts.last_key_value().map_or(0, |(number, _)| number + 1);
     facts += compare("next receipt", &counters.next_receipt, &next_receipt)?;
     Ok(facts)

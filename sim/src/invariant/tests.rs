@@ -144,6 +144,7 @@ fn consistent_tables() -> StateTables {
         file_bytes: 100,
         open_uploads: 1,
         storage_nodes: 4,
+        domains: [1; 3],
         requests: 1,
         oldest_request: at,
         ..Counters::default()

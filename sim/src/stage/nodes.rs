@@ -1,6 +1,7 @@
 //! Selects the nodes that a step affects.
 
 use super::{Stage, eventually, require};
+use crate::cluster::Member;
 use crate::verdict::AnyError;
 use dfs_core::id::{NodeId, NodeName, Role};
 
@@ -11,6 +12,8 @@ pub enum Nodes {
     Metadata(u64),
     /// The storage node with this id.
     Storage(u64),
+    /// All storage nodes on the host with this number, from 1.
+    Host(u64),
     /// The current leader of the metadata nodes.
     Leader,
     /// The metadata node with the lowest id of those that are not the leader.
@@ -39,6 +42,11 @@ impl Stage<'_> {
         let found = match nodes {
             Nodes::Metadata(id) => vec![NodeName::metadata(NodeId(id))],
             Nodes::Storage(id) => vec![NodeName::storage(NodeId(id))],
+            Nodes::Host(host) => {
+                let cluster = self.cluster();
+                let members = cluster.cluster.storage.iter().filter(|member| member.host() == host.to_string());
+                members.map(Member::name).collect()
+            }
             Nodes::Leader => vec![eventually(async || self.current_leader().await).await?],
             Nodes::Follower => {
                 let leader = eventually(async || self.current_leader().await).await?;

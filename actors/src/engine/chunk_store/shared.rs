@@ -340,6 +340,7 @@ impl SharedStore {
         let (capacity_bytes, available_bytes) = self.space.capacity_and_available();
         StorageLoad {
             disk_errors: 0,
+            file_system: self.disk.file_system(),
             capacity_bytes,
             available_bytes,
             chunk_bytes: totals.bytes,

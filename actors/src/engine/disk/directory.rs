@@ -8,13 +8,14 @@
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, read_full};
+use dfs_core::checksum::Digest;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -26,6 +27,7 @@ const PIECES_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct DirectoryDisk {
     root: PathBuf,
+    file_system: Option<u64>,
 }
 
 impl DirectoryDisk {
@@ -35,7 +37,7 @@ impl DirectoryDisk {
     /// The errors of the operating system.
     pub fn open(path: &Path) -> io::Result<DirectoryDisk> {
         make_directory(path)?;
-        Ok(DirectoryDisk { root: path.to_owned() })
+        Ok(DirectoryDisk { root: path.to_owned(), file_system: file_system(path) })
     }
 
     fn path(&self, path: &str) -> io::Result<PathBuf> {
@@ -51,6 +53,14 @@ impl DirectoryDisk {
     fn directory(&self, path: &str) -> io::Result<PathBuf> {
         if path.is_empty() { Ok(self.root.clone()) } else { self.path(path) }
     }
+}
+
+/// Derives an id from the device of a directory and the boot of the kernel. The file system's own id would be the same on all
+/// machines that were cloned from one image.
+fn file_system(path: &Path) -> Option<u64> {
+    let boot = std::fs::read("/proc/sys/kernel/random/boot_id").ok()?;
+    let digest = Digest::of(&[&boot[..], &std::fs::metadata(path).ok()?.dev().to_le_bytes()].concat());
+    digest.0.first_chunk().copied().map(u64::from_le_bytes)
 }
 
 fn make_directory(path: &Path) -> io::Result<()> {
@@ -104,6 +114,10 @@ impl Disk for DirectoryDisk {
             capacity_bytes: space.f_blocks.saturating_mul(space.f_frsize),
             available_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         })
+    }
+
+    fn file_system(&self) -> Option<u64> {
+        self.file_system
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

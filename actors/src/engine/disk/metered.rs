@@ -66,6 +66,10 @@ impl Disk for MeteredDisk {
         self.disk.space()
     }
 
+    fn file_system(&self) -> Option<u64> {
+        self.disk.file_system()
+    }
+
     fn lock(&self) -> io::Result<DiskLock> {
         self.disk.lock()
     }

@@ -1,5 +1,6 @@
 use super::*;
 use crate::json::tests::assert_documented;
+use dfs_core::capacity::UsableSpace;
 use dfs_core::id::{ClusterId, NodeId};
 use dfs_core::liveness::{HealthCause, HealthChange};
 use dfs_core::repair::WaitReason;
@@ -74,6 +75,12 @@ fn summary() -> ClusterSummary {
         files: 5,
         file_bytes: 6 << 20,
         open_uploads: 0,
+        usable: UsableSpace {
+            free_bytes: 1 << 20,
+            total_bytes: 3 << 20,
+            stranded_bytes: 1 << 29,
+            limited_by: vec![NodeId(2)],
+        },
         capacity_bytes: 2 << 30,
         available_bytes: 1 << 30,
         replication: 3,
@@ -116,7 +123,8 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "           storage-2 is dead: no heartbeat for 30100 ms; last heartbeat 40.1 s ago\n",
         "           storage-4 is alive; read-only because its disk is full or failed; slow, so it gets less work\n",
         "           and 7 more: see `dfs-cli nodes`\n",
-        "space      1 GiB free of 2 GiB\n",
+        "space      1 MiB free of 3 MiB for files; disks: 1 GiB free of 2 GiB\n",
+        "limited by storage-2; 512 MiB on other nodes cannot be used for 3 copies\n",
         "deleted    3 MiB can be restored, for up to 24 h; 1 MiB to be freed by the storage nodes\n",
         "copies     replication 3; 17 copies pending\n",
         "backups    latest 12 min 0 s ago, on 3 storage nodes\n",

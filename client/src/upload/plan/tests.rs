@@ -2,6 +2,7 @@ use super::*;
 use dfs_core::checksum::Digest;
 use dfs_core::id::BlobId;
 use dfs_core::mask::ChunkMask;
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ChunkSize;
 use dfs_transport::exchange::CallError;
@@ -23,7 +24,8 @@ fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
         group: GroupIndex(group),
         epoch: Epoch(epoch),
         chunk_size: ChunkSize::default(),
-        write_quorum: 2,
+        write_quorum: WriteQuorum::anywhere(2),
+        domains: vec![Default::default(); nodes.len()],
         nodes: nodes.iter().copied().map(node).collect(),
         tokens: Vec::new(),
     }

@@ -69,7 +69,7 @@ impl Group {
     fn allocation(&self, file: FileId, group: u32, chunk_size: ChunkSize) -> Allocation {
         let (epoch, nodes) = self.current();
         let (blob, group) = (BlobId { file, random: RANDOM }, GroupIndex(group));
-        Allocation { blob, group, epoch, chunk_size, write_quorum: 2, nodes }
+        Allocation { blob, group, epoch, chunk_size, write_quorum: WriteQuorum::anywhere(2), nodes }
     }
 }
 

@@ -156,7 +156,7 @@ fn an_open_upload_shows_its_placements_and_the_chunks_that_are_safe() {
     };
     let groups = locate_from(&machine, file, 1, 0).unwrap();
     assert_eq!(groups[0].allocation.nodes, ids(&[4, 3]));
-    assert_eq!((groups[0].allocation.epoch, groups[0].allocation.write_quorum), (Epoch(2), 2));
+    assert_eq!((groups[0].allocation.epoch, groups[0].allocation.write_quorum.copies), (Epoch(2), 2));
     assert_eq!(groups[0].chunks, [recorded(0, CHUNK), recorded(2, CHUNK), recorded(5, 9)]);
     assert_eq!((groups[1].allocation.nodes.clone(), groups[1].chunks.len()), (ids(&[1, 4]), 0));
     assert_eq!(locate_from(&machine, file, 1, 1).unwrap(), groups[1..]);

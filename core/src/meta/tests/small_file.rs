@@ -149,9 +149,11 @@ fn a_client_brings_back_what_the_leader_has_signed() {
     let nodes = StorageNodes::read(&machine.state).unwrap();
     let address = |node| NodeAddress { node: NodeId(node), address: nodes.get(NodeId(node)).unwrap().address };
     let Allocation { blob, group, epoch, chunk_size, write_quorum, .. } =
-        small_file_placement(command.blob, command.create.chunk_size, 2, vec![]);
+        small_file_placement(command.blob, command.create.chunk_size, WriteQuorum::anywhere(2), vec![]);
     let addresses = (1..=3).map(address).collect();
-    let placement = GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes: addresses, tokens: vec![] };
+    let domains = [1, 1, 2].map(|host| crate::location::Domains([0, 0, host])).to_vec();
+    let placement =
+        GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes: addresses, domains, tokens: vec![] };
     let permit = nodes.leader_key().unwrap().issue(&placement.permission(CLIENT), command.until);
     let mut told = command.chunk.clone().unwrap();
     let prove =
@@ -167,6 +169,12 @@ fn a_client_brings_back_what_the_leader_has_signed() {
     let mut longer = request.clone();
     longer.permit.expires.0 += 1;
     assert_eq!(confirm_small_file(&nodes, CLIENT, longer), Err(Refusal::TokenInvalid));
+
+    // Both copies are on one host.
+    let mut narrow = request.clone();
+    narrow.placement.write_quorum.domains = [1, 1, 2];
+    narrow.permit = nodes.leader_key().unwrap().issue(&narrow.placement.permission(CLIENT), narrow.permit.expires);
+    assert_eq!(machine.apply(confirm_small_file(&nodes, CLIENT, narrow).unwrap()), Err(Refusal::CopiesLost));
 
     // If one node has not proved its copy, no copy counts.
     let mut invented = request;

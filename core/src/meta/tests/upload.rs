@@ -59,7 +59,7 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
 fn the_leader_knows_which_requests_need_an_entry() {
     let mut machine = Machine::with_nodes(3);
     let request = create_request(7, "a");
-    let needed = PlacementNeed::Needed { replication: 3, write_quorum: 2 };
+    let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(needed));
     let created = machine.create(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(PlacementNeed::Done(created.clone())));
@@ -67,7 +67,7 @@ fn the_leader_knows_which_requests_need_an_entry() {
     let first = created.first_group.unwrap();
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first.clone())));
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    let needed = PlacementNeed::Needed { replication: 3, write_quorum: 2 };
+    let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(needed.clone()), "its reports are news");
     machine.allocate(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first)));

@@ -1,6 +1,7 @@
 //! Requests about the cluster and its nodes.
 
 use super::NodeMode;
+use crate::capacity::UsableSpace;
 use crate::health::Problem;
 use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, RequestId, Role, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
@@ -153,6 +154,8 @@ pub struct StorageNodeInfo {
 /// The load of a storage node, sent with every heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StorageLoad {
+    /// Identifies the node's file system, if possible. Nodes with the same id share its space.
+    pub file_system: Option<u64>,
     /// Size of the node's file system in bytes.
     pub capacity_bytes: u64,
     /// Bytes on the node's disk that are free for chunks.
@@ -258,10 +261,12 @@ pub struct ClusterSummary {
     pub file_bytes: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
-    /// Total size of the file systems of all live storage nodes, in bytes.
+    /// Total size of the file systems of all live storage nodes, in bytes. A shared file system counts once.
     pub capacity_bytes: u64,
     /// Total space that is free for chunks on all live storage nodes, in bytes.
     pub available_bytes: u64,
+    /// The space for files with the default number of copies.
+    pub usable: UsableSpace,
     /// The default number of copies of each chunk.
     pub replication: u8,
     /// Number of copies that live storage nodes still have to make on other nodes.

@@ -3,7 +3,9 @@
 use super::{Edit, FileAttributes};
 use crate::checksum::Digest;
 use crate::id::{BlobId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
+use crate::location::Domains;
 use crate::name::FileName;
+use crate::quorum::WriteQuorum;
 use crate::token::{CopyProof, Permission, Token};
 use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
@@ -83,11 +85,13 @@ pub struct GroupPlacement {
     pub epoch: Epoch,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// Number of durable copies that a write needs before it is acknowledged.
-    pub write_quorum: u8,
+    /// The durable copies that a write needs before it is acknowledged.
+    pub write_quorum: WriteQuorum,
     /// The assigned storage nodes. The primary of the chunk at position *i* of the group is `nodes[i % nodes.len()]`. A
     /// client sends a chunk only to its primary.
     pub nodes: Vec<NodeAddress>,
+    /// The failure domains of each node in `nodes`, in the same order.
+    pub domains: Vec<Domains>,
     /// The signature of the metadata leader for each node in `nodes`, in the same order.
     pub tokens: Vec<Token>,
 }
@@ -105,8 +109,21 @@ impl GroupPlacement {
     /// Returns what the tokens permit to this client: to write the chunks of the group.
     #[must_use]
     pub fn permission<'a>(&'a self, client: &'a str) -> Permission<'a> {
-        let GroupPlacement { blob, group, epoch, chunk_size, write_quorum, ref nodes, .. } = *self;
-        Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes }
+        let GroupPlacement { blob, group, epoch, chunk_size, write_quorum, ref nodes, ref domains, .. } = *self;
+        Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains }
+    }
+
+    /// Returns the failure domains of the assigned nodes for which `holds` returns true.
+    #[must_use]
+    pub fn domains_of(&self, holds: impl Fn(NodeId) -> bool) -> Vec<Domains> {
+        let assigned = self.nodes.iter().zip(&self.domains);
+        assigned.filter(|(address, _)| holds(address.node)).map(|(_, domains)| *domains).collect()
+    }
+
+    /// Returns true if copies on the assigned nodes for which `holds` returns true are enough for an acknowledgement.
+    #[must_use]
+    pub fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.write_quorum.is_met(&self.domains_of(holds))
     }
 
     /// Returns the token for a storage node, or `None` if the node is not assigned to the group.

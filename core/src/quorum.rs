@@ -1,0 +1,143 @@
+//! The rule for acknowledgements: how many copies of a chunk must be durable, and in how many failure domains.
+//!
+//! A write needs W copies, a majority. They must be on W hosts, or on all hosts if fewer are registered. If W is at least
+//! two, they must also be in two zones if three or more are registered, and likewise in two racks. With only two zones,
+//! writes continue while one is down. Dead nodes count as registered, so an outage never weakens the rule.
+//!
+//! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Whatever removes a copy uses
+//! [`keeps_spread`].
+
+use crate::location::{DomainKind, Domains};
+use crate::settings::{ClusterSettings, write_quorum};
+use crate::unit::count;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// With fewer registered zones or racks than this, an acknowledgement may stay within one.
+const SPANNED_FROM: usize = 3;
+
+/// The durable copies that a chunk needs before its write is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteQuorum {
+    /// The number of copies, W.
+    pub copies: u8,
+    /// The numbers of zones, racks and hosts that the copies must be in. None is higher than `copies`.
+    pub domains: [u8; 3],
+}
+
+/// Some storage nodes are in fewer failure domains than a write needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainShortage {
+    /// The kind of failure domain of which there are too few.
+    pub kind: DomainKind,
+    /// How many of them a write needs.
+    pub needed: u8,
+    /// How many of them the nodes are in.
+    pub found: u8,
+}
+
+impl WriteQuorum {
+    /// Returns the rule for chunks with `replication` copies. `registered` has the numbers of zones, racks and hosts of all
+    /// storage nodes that are not removed.
+    #[must_use]
+    pub fn new(replication: u8, registered: [usize; 3], settings: &ClusterSettings) -> WriteQuorum {
+        let [zones, racks, hosts] = registered;
+        let spanned = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
+        let allowed = usize::try_from(settings.write_domains_max).unwrap_or(usize::MAX);
+        WriteQuorum::within(replication, [spanned(zones), spanned(racks), hosts].map(|domains| domains.min(allowed)))
+    }
+
+    /// Returns the rule that any `copies` storage nodes satisfy.
+    #[must_use]
+    pub const fn anywhere(copies: u8) -> WriteQuorum {
+        WriteQuorum { copies, domains: [1; 3] }
+    }
+
+    /// Returns the strictest rule that nodes in these numbers of zones, racks and hosts can satisfy.
+    #[must_use]
+    pub fn within(replication: u8, domains: [usize; 3]) -> WriteQuorum {
+        let copies = write_quorum(replication);
+        let widest = [copies.min(2), copies.min(2), copies];
+        WriteQuorum { copies, domains: std::array::from_fn(|level| widest[level].min(small(domains[level]).max(1))) }
+    }
+
+    /// Returns true if copies on these nodes are enough for an acknowledgement. Each node may appear only once.
+    #[must_use]
+    pub fn is_met(self, nodes: &[Domains]) -> bool {
+        nodes.len() >= usize::from(self.copies) && self.shortage(nodes).is_none()
+    }
+
+    /// Returns the largest kind of failure domain of which these nodes span too few, if there is one.
+    #[must_use]
+    pub fn shortage(self, nodes: &[Domains]) -> Option<DomainShortage> {
+        let kinds = DomainKind::ALL.into_iter().zip(self.domains).filter(|(_, needed)| *needed > 1);
+        let mut spans = kinds.map(|(kind, needed)| DomainShortage { kind, needed, found: small(kind.count(nodes)) });
+        spans.find(|span| span.found < span.needed)
+    }
+}
+
+/// Returns true if the copies `after` span as many failure domains as the copies `before`, or as many as any
+/// acknowledgement needs. The result depends neither on the settings nor on the other nodes.
+#[must_use]
+pub fn keeps_spread(replication: u8, before: &[Domains], after: &[Domains]) -> bool {
+    WriteQuorum::within(replication, Domains::count(before)).shortage(after).is_none()
+}
+
+fn small(number: usize) -> u8 {
+    u8::try_from(number).unwrap_or(u8::MAX)
+}
+
+impl fmt::Display for DomainShortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let DomainShortage { kind, needed, found } = self;
+        let needed = count((*needed).into(), kind.word(), &format!("{}s", kind.word()));
+        write!(f, "a durable write needs {needed}, and only {found} can take a copy")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_hosts(hosts: &[u64]) -> Vec<Domains> {
+        hosts.iter().map(|host| Domains([0, 0, *host])).collect()
+    }
+
+    #[test]
+    fn an_acknowledgement_spans_w_hosts_and_two_of_three_zones() {
+        let usual = ClusterSettings::default();
+        for (replication, registered, domains) in [
+            (3, [0, 0, 0], [1, 1, 1]),
+            (3, [1, 1, 1], [1, 1, 1]),
+            (3, [1, 1, 2], [1, 1, 2]),
+            (3, [2, 2, 6], [1, 1, 2]),
+            (3, [2, 3, 6], [1, 2, 2]),
+            (3, [3, 3, 6], [2, 2, 2]),
+            (1, [3, 3, 6], [1, 1, 1]),
+            (5, [1, 1, 2], [1, 1, 2]),
+            (5, [4, 4, 900], [2, 2, 3]),
+        ] {
+            assert_eq!(WriteQuorum::new(replication, registered, &usual).domains, domains, "{registered:?}");
+        }
+        let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..usual.clone() };
+        assert_eq!(WriteQuorum::new(5, [3, 3, 6], &lowered(2)).domains, [2, 2, 2]);
+        assert_eq!(WriteQuorum::new(5, [3, 3, 6], &lowered(1)), WriteQuorum::anywhere(3));
+    }
+
+    #[test]
+    fn copies_on_one_host_are_not_enough() {
+        let quorum = WriteQuorum::new(3, [1, 1, 3], &ClusterSettings::default());
+        assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
+        let text = quorum.shortage(&on_hosts(&[1, 1])).unwrap().to_string();
+        assert_eq!(text, "a durable write needs 2 hosts, and only 1 can take a copy");
+        assert!(!WriteQuorum::anywhere(2).is_met(&on_hosts(&[1])));
+    }
+
+    #[test]
+    fn the_last_copy_on_a_second_host_keeps_the_spread() {
+        let keeps =
+            |replication, before: &[u64], after: &[u64]| keeps_spread(replication, &on_hosts(before), &on_hosts(after));
+        assert!(!keeps(3, &[1, 1, 1, 2], &[1, 1, 1]) && !keeps(2, &[1, 1, 2], &[1, 1]));
+        assert!(keeps(3, &[1, 1, 2, 3], &[1, 1, 2]) && keeps(3, &[1, 1, 1, 1], &[1, 1, 1]) && keeps(1, &[1, 2], &[1]));
+    }
+}

@@ -196,12 +196,8 @@ impl NamespaceArguments {
             }
             ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
             CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
-            AddMetadataNode::METHOD => {
-                respond(inbound, |AddMetadataNode { node }, _| self.add_member(node, client)).await;
-            }
-            RemoveMetadataNode::METHOD => {
-                respond(inbound, |RemoveMetadataNode { node }, _| self.remove_member(node, client)).await;
-            }
+            AddMetadataNode::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
+            RemoveMetadataNode::METHOD => respond(inbound, |request, _| self.remove_member(request, client)).await,
             DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
             ReadBackup::METHOD => {
                 respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;

@@ -48,6 +48,9 @@ fn hint(error: &ClientError) -> Option<String> {
             "add a storage node there first, or accept the risk with the setting write_domains_max"
         }
         ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
+        ClientError::NodeIndispensable { .. } => {
+            "bring other nodes back first (see `dfs-cli nodes`), or accept the outage with --force"
+        }
         ClientError::InvalidReply(_) => "client and cluster may have incompatible versions",
         ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
         ClientError::TooManyChunks => "choose a larger --chunk-size",
@@ -71,6 +74,10 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
         ClientError::Refused(Refusal::NodeSilent) => "start it with --join, and check its address and certificate",
         ClientError::Refused(Refusal::MajorityNeeded { .. }) => "start the other metadata nodes first",
+        ClientError::Refused(Refusal::OutcomeUnknown) => {
+            "the command was suspended or idle for too long; look at the current state before you run it again"
+        }
+        ClientError::Refused(Refusal::CopiesPending { .. }) => "`dfs-cli status` shows what repair waits for",
         ClientError::Refused(Refusal::CopiesLost) => "run the same command again; only the lost chunks are sent again",
         _ => return None,
     };

@@ -157,6 +157,11 @@ impl Progress for ProgressDisplay {
         self.remark(format_args!("cannot resume {}: {reason}; starting over", self.name));
     }
 
+    fn waits_for_repair(&self, chunks: u64) {
+        let chunks = count(chunks, "chunk", "chunks");
+        self.remark(format_args!("{chunks} of {} lost copies during the upload; waiting for repair", self.name));
+    }
+
     fn restarted_for_other_bytes(&self) {
         self.remark(format_args!("cannot resume {}: the contents of the file have changed; starting over", self.name));
     }

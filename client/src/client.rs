@@ -2,6 +2,9 @@
 
 mod administration;
 mod editing;
+mod retirement;
+
+pub use retirement::DrainProgress;
 
 use crate::cluster::ClusterFile;
 use crate::copying::{self, CopiedFiles};

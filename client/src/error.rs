@@ -4,7 +4,8 @@
 
 use crate::cluster::ClusterFileError;
 use crate::source::SourceChanged;
-use dfs_core::id::{ChunkId, FileId, NodeId};
+use dfs_core::id::{ChunkId, FileId, NodeId, NodeName};
+use dfs_core::maintenance::MaintenanceRisk;
 use dfs_core::name::{FileName, InvalidName};
 use dfs_core::quorum::DomainShortage;
 use dfs_core::range::BeyondEnd;
@@ -88,6 +89,14 @@ pub enum ClientError {
     UploadGone {
         /// Name of the file that was being uploaded.
         name: FileName,
+    },
+    /// Chunks or writes would be unavailable while this storage node is in maintenance.
+    #[error("{node} is needed: without it, {risk}")]
+    NodeIndispensable {
+        /// The storage node.
+        node: NodeName,
+        /// What would be unavailable.
+        risk: MaintenanceRisk,
     },
     /// The requested cluster settings contradict each other.
     #[error(transparent)]
@@ -189,6 +198,7 @@ impl ClientError {
             ClientError::NoSeeds
             | ClientError::Name(_)
             | ClientError::UploadGone { .. }
+            | ClientError::NodeIndispensable { .. }
             | ClientError::Settings(_)
             | ClientError::Refused(_)
             | ClientError::InvalidReply(_)

@@ -48,7 +48,7 @@ mod source;
 mod upload;
 mod verification;
 
-pub use client::{Client, ClusterNodes};
+pub use client::{Client, ClusterNodes, DrainProgress};
 pub use copying::CopiedFiles;
 pub use download::{DownloadRequest, FileReader, FileSnapshot};
 pub use error::{ClientError, ErrorKind, TransferFailure};

@@ -22,6 +22,8 @@ pub trait Progress: Send + Sync {
     /// Called when a chunk from the interrupted upload differs from the source, so the chunk is sent again. `_length`
     /// is the length of the chunk in bytes.
     fn differed(&self, _chunk: ChunkIndex, _length: u32) {}
+    /// Called when all bytes are sent, but `_chunks` chunks have lost copies that repair must replace before the commit.
+    fn waits_for_repair(&self, _chunks: u64) {}
 }
 
 /// How much of a file an interrupted upload has already stored.

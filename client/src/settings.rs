@@ -1,5 +1,6 @@
 //! The timeouts and the local address of a client.
 
+use dfs_core::limit::COMMIT_WAIT_MS;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ pub struct ClientSettings {
     pub operation_timeout: Duration,
     /// How long to retry a request while too few storage nodes are available for a write.
     pub too_few_nodes_timeout: Duration,
+    /// How long a commit waits while repair makes no progress with uploaded chunks that have lost copies.
+    pub repair_timeout: Duration,
     /// How long a storage node may be silent during a write before the client uses another node. The client also
     /// replaces a node whose transfer makes no progress for this time while other nodes are faster.
     ///
@@ -39,6 +42,7 @@ impl Default for ClientSettings {
             connect_timeout: Duration::from_secs(5),
             operation_timeout: Duration::from_secs(30),
             too_few_nodes_timeout: Duration::from_secs(5),
+            repair_timeout: Duration::from_millis(COMMIT_WAIT_MS),
             write_patience: Duration::from_millis(750),
             stall_timeout: Duration::from_secs(5),
             read_patience: Duration::from_millis(600),

@@ -67,7 +67,7 @@ pub(crate) async fn upload<S: Source>(
     let request = &request;
     let commit = |staged: StagedUpload| async move {
         loop {
-            match staged.clone().commit(client, None).await {
+            match staged.clone().commit(client, None, request.progress).await {
                 Err(ClientError::Refused(Refusal::TooManyExtents)) if request.replace == Replace::Append => {
                     make_room(client, &request.name).await?;
                 }

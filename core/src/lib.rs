@@ -17,6 +17,7 @@ pub mod leader;
 pub mod limit;
 pub mod liveness;
 pub mod location;
+pub mod maintenance;
 pub mod mask;
 pub mod merge;
 pub mod meta;

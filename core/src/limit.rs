@@ -57,6 +57,9 @@ pub const REPORT_GROUPS_MAX: usize = 8;
 pub const SMALL_FILE_BYTES_MAX: u32 = 1024 * 1024;
 /// Time that a client has to send and store a small file, in milliseconds.
 pub const SMALL_FILE_MS: u64 = 5 * 60 * 1000;
+/// Time after the end of [`SMALL_FILE_MS`] for which a stored small file certainly has a record, in milliseconds. After that,
+/// a missing record does not prove that the file was never stored.
+pub const SMALL_FILE_KNOWN_MS: u64 = 4 * 60 * 1000;
 /// Number of file ids that a metadata leader reserves at a time, for small files.
 pub const RESERVED_IDS: u64 = 1 << 20;
 /// Time for which reserved ids can be used, in milliseconds.
@@ -119,6 +122,8 @@ pub const REPAIR_PAGE_MAX: usize = 256;
 pub const COUNTED_GROUPS_MAX: usize = 64;
 /// Maximum number of files that are named for one content that lacks copies.
 pub const NAMES_PER_CONTENT_MAX: usize = 8;
+/// Maximum number of files that are named as the reason why a drain waits.
+pub const DRAIN_FILES_NAMED_MAX: usize = 20;
 
 /// Maximum number of chunk groups in the leader's list of groups that need repair. Groups that do not fit are found
 /// again by the next scan.
@@ -164,8 +169,12 @@ pub const ORDER_AVOID_MS: u64 = 60_000;
 pub const PENDING_COPY_LEASE_MS: u64 = 30_000;
 /// Time for which repair waits for another host before it puts a second copy on one, in milliseconds. A reboot takes less.
 pub const STAND_IN_DELAY_MS: u64 = 30 * 60 * 1000;
-/// Time without progress after which the chunks of an open upload are repaired.
+/// Time without progress after which repair makes the copies that an open upload never got. Lost copies do not wait.
 pub const UPLOAD_QUIET_MS: u64 = 60_000;
+/// Time for which a commit waits while repair completes none of the chunks that have lost copies, in milliseconds.
+pub const COMMIT_WAIT_MS: u64 = 10 * 60 * 1000;
+/// Pause between two tries of a commit that waits for repair, in milliseconds.
+pub const COMMIT_PAUSE_MS: u64 = 2_000;
 /// Maximum number of copies in the queue of a storage node: copies to make on other nodes, and its own copies to check.
 /// Repair later finds those that did not fit.
 pub const COPIES_QUEUED_MAX: usize = 65_536;
@@ -306,7 +315,8 @@ const _: () = {
     assert!(CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT && CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX);
     assert!(CHUNKS_PER_GROUP <= 16, "masks are sixteen bits wide");
     // A repeated request finds the record of the file that the first one has stored, even if it was deleted at once.
-    assert!(SMALL_FILE_MS + STATE_TIME_BEHIND_MAX_MS < DELETE_GRACE_MIN_MS);
+    assert!(STATE_TIME_BEHIND_MAX_MS + SMALL_FILE_MS + SMALL_FILE_KNOWN_MS < DELETE_GRACE_MIN_MS);
+    assert!(COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS, "a commit outlasts a lost repair order");
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
     assert!(COMPONENT_BYTES_MAX <= NAME_BYTES_MAX);
     assert!(NAME_BYTES_MAX <= u16::MAX as usize, "a directory keeps the length of the longest name below it");

@@ -50,6 +50,7 @@ mod attribute;
 mod command;
 mod copies;
 mod copy_count;
+mod copy_limit;
 mod directory;
 mod edit;
 mod error;
@@ -96,8 +97,8 @@ mod tests;
 
 pub use command::{
     Allocation, Command, ConfirmPosition, CreateUpload, CreatedUpload, Entry, Initialise, LogCommand, Outcome,
-    PlaceGroup, ReclaimSpace, RecordCopies, RecordEvents, RecordReceipts, RegisterNode, ReserveIds, StoreSmallFile,
-    Tick, UncountCopies,
+    PlaceGroup, ReclaimSpace, RecordCopies, RecordEvents, RecordReceipts, RecordRequest, RegisterNode, ReserveIds,
+    StoreSmallFile, Tick, UncountCopies,
 };
 pub use copies::{KnownChunk, KnownPage, known_chunks};
 pub use copy_count::count_copies;
@@ -113,7 +114,7 @@ pub use key::TOKEN_SECRET as SECRET_KEY;
 pub use level::{find_entry, list_level};
 pub use listing::list;
 pub use open_upload::list_uploads;
-pub use proof::{check_reports, confirmed_copies, confirmed_receipts};
+pub use proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use read::{
     PlacementNeed, all_nodes, allocation_state, cluster, counters, creation_state, locate, needs_ticks, node, quorum,
     stat, time, token_secret,
@@ -123,6 +124,7 @@ pub use reclaim::{can_reclaim, expired_uploads, freed_blobs, listed_bytes};
 pub use record::{CopyChange, NodeRecord, ReceiptRecord};
 pub use removal::list_deleted;
 pub use replication::show_replication;
+pub use request::was_executed;
 pub use resume::{OpenGroup, locate_upload, resumption_state};
 pub use small_file::{confirm as confirm_small_file, placement as small_file_placement};
 pub use storage_nodes::StorageNodes;

@@ -102,8 +102,8 @@ pub enum Refusal {
     /// The request comes from an old process of a storage node. A newer process of the same node has registered since.
     #[error("a newer incarnation of this node has registered")]
     StaleIncarnation,
-    /// The request is a retry, and the result of the first try is no longer known. The request was not executed again.
-    #[error("the outcome of the first try is no longer known; the request was not repeated")]
+    /// An earlier try of the request may have been executed, and its result is no longer kept. This try was not executed.
+    #[error("outcome unknown: an earlier try may have taken effect, so the request was not executed")]
     OutcomeUnknown,
     /// The storage node does not have this chunk.
     #[error("the node does not have this chunk")]
@@ -162,9 +162,15 @@ pub enum Refusal {
     /// The storage node cannot read its copy of the chunk now. The copy itself may be intact.
     #[error("the node's disk cannot read its copy of this chunk")]
     ChunkUnreadable,
-    /// The upload cannot be committed, because copies were lost and some chunks now have fewer than a write needs.
+    /// The upload cannot be committed, because copies were lost that repair cannot replace. The bytes must be sent again.
     #[error("uploaded chunks have lost copies")]
     CopiesLost,
+    /// The upload cannot be committed until repair has replaced lost copies. The reports of the request are recorded.
+    #[error("{chunks} of the uploaded chunks have lost copies that repair has not replaced yet")]
+    CopiesPending {
+        /// Number of chunks that have a copy, but fewer than a write needs.
+        chunks: u64,
+    },
     /// The disks of the metadata nodes have no room for new files.
     #[error("the disks of the metadata nodes are nearly full")]
     MetadataFull,

@@ -130,7 +130,7 @@ impl GroupFacts {
 /// The status of a file. It determines whether the file is repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileStatus {
-    /// The file is being uploaded. It is repaired only if the upload has made no progress for
+    /// The file is being uploaded. Lost copies are replaced at once. Those that it never got are made after no progress for
     /// [`UPLOAD_QUIET_MS`](crate::limit::UPLOAD_QUIET_MS).
     Upload {
         /// When the upload last made progress, in cluster time.
@@ -204,6 +204,11 @@ impl ChunkFacts {
     #[must_use]
     pub fn is_on(&self, node: NodeId) -> bool {
         self.copies.iter().any(|copy| copy.counts && copy.node == node)
+    }
+
+    /// Returns true if no recorded copy is lost, or on a dead or draining node.
+    fn all_stay(&self, nodes: &KnownNodes) -> bool {
+        self.copies.iter().all(|copy| copy.stays(nodes))
     }
 
     /// Returns the failure domains of the copies that stay.

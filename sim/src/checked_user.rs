@@ -44,6 +44,9 @@ const _: () = assert!(LARGE_CHUNK_BYTES as usize > DISK_PIECE_BYTES);
 /// Time limit of each user operation. It is longer than all timeouts of a client together.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// Time for which a pipe with [`UploadMode::Idle`] is idle.
+pub const PIPE_IDLE: Duration = Duration::from_secs(2);
+
 pub const OPERATIONS_END: &str = "operations-end";
 pub const BYTES_ARE_CORRECT: &str = "bytes-are-correct";
 pub const ONLY_WRITTEN_DATA_IS_SEEN: &str = "only-written-data-is-seen";
@@ -84,6 +87,8 @@ pub enum UploadMode {
     Plain,
     /// The client does not know the size of the file, as when it reads from a pipe.
     Piped,
+    /// A pipe that is idle for [`PIPE_IDLE`] at this byte offset. The caller limits the time of the upload.
+    Idle(u64),
     /// Reading the source fails at this byte offset.
     Failing(u64),
     /// The client disappears after this time, during the upload.
@@ -178,6 +183,7 @@ impl CheckedUser<'_> {
             let sending = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
             let result = match mode {
                 UploadMode::Vanishing(after) => timeout(after, sending).await.ok(),
+                UploadMode::Idle(_) => Some(sending.await),
                 _ => Some(self.finish(what, name, sending).await?),
             };
             let (outcome, message) = match result {
@@ -380,6 +386,7 @@ fn source(attempt: &UploadAttempt, mode: UploadMode) -> crate::content::ContentS
     match mode {
         UploadMode::Plain | UploadMode::Vanishing(_) => source,
         UploadMode::Piped => source.of_unknown_size(),
+        UploadMode::Idle(at) => source.of_unknown_size().idle_at(at, PIPE_IDLE),
         UploadMode::Failing(at) => source.failing_at(at),
     }
 }

@@ -8,6 +8,7 @@ use dfs_client::{ClientError, FileReader, Source};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use std::io;
+use std::time::Duration;
 
 /// Size of a word of the random number generator, in bytes.
 const WORD_BYTES: u64 = 4;
@@ -52,7 +53,7 @@ impl Content {
 
     /// Returns a source that uploads this content and knows its size.
     pub fn source(&self) -> ContentSource {
-        ContentSource { content: *self, position: 0, has_size: true, fails_at: None }
+        ContentSource { content: *self, position: 0, has_size: true, fails_at: None, idle: None }
     }
 
     /// Returns a checker that compares a download with this content.
@@ -73,12 +74,19 @@ pub struct ContentSource {
     position: u64,
     has_size: bool,
     fails_at: Option<u64>,
+    /// The offset at which the source is idle, and for how long.
+    idle: Option<(u64, Duration)>,
 }
 
 impl ContentSource {
     /// Returns the same source without a known size, like a pipe.
     pub fn of_unknown_size(self) -> ContentSource {
         ContentSource { has_size: false, ..self }
+    }
+
+    /// Returns the same source, but it is idle for `time` when it has delivered `offset` bytes.
+    pub fn idle_at(self, offset: u64, time: Duration) -> ContentSource {
+        ContentSource { idle: Some((offset, time)), ..self }
     }
 
     /// Returns the same source, but reading fails at byte `offset`. If that is the end of the content, the read that
@@ -97,7 +105,11 @@ impl Source for ContentSource {
         if self.fails_at == Some(self.position) {
             return Err(io::Error::other(format!("the source fails at byte {}", self.position)));
         }
-        let end = self.fails_at.map_or(self.content.length, |offset| offset.min(self.content.length));
+        if let Some((_, time)) = self.idle.take_if(|(offset, _)| *offset == self.position) {
+            tokio::time::sleep(time).await;
+        }
+        let stops = self.fails_at.into_iter().chain(self.idle.map(|(offset, _)| offset));
+        let end = stops.fold(self.content.length, u64::min);
         let length = usize::try_from(end - self.position).unwrap_or(usize::MAX).min(max).min(READ_BYTES);
         let mut bytes = vec![0; length];
         self.content.fill(self.position, &mut bytes);

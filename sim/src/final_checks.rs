@@ -4,11 +4,13 @@ use crate::checked_user::{
     BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN, OPERATIONS_END,
     SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
 };
+use crate::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::history::Outcome;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
+use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
 use crate::test_cluster::{ACTORS_STAY, NODES_STAY, RECOVERS, STOPS, TestCluster};
 use crate::verdict::{Failure, Verdict};
 use dfs_client::ClientError;
@@ -37,6 +39,8 @@ pub const PROMISES: &[(&str, &str)] = &[
     (OLD_METADATA_IS_STOPPED, "Metadata that was put back from an old copy serves nothing, and status says why."),
     (METADATA_IS_RECOVERED, "A recovery from older metadata brings back exactly the files that it had."),
     (DRAINS_END, "All chunks of a draining storage node get all their copies on other nodes."),
+    (UPLOADS_OUTLIVE_NODES, "An open upload succeeds although storage nodes with its chunks have left."),
+    (LATE_RETRIES_CHANGE_NOTHING, "A request is not executed again, however late its client retries."),
     (MOVES_END, "Rebalancing stops, and then all copies are spread over the failure domains."),
     (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
     (NODES_STAY, "A node ends by itself only if its disk or its store has failed."),

@@ -13,6 +13,7 @@ use crate::inspect::InspectionDepth;
 use crate::operator;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
+use crate::sleeper::Sleeper;
 use crate::story::space;
 use crate::swarm::RunPlan;
 use crate::test_cluster::{RECOVERS, TestCluster};
@@ -121,7 +122,12 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         operator::until_balanced(judge).await?;
     }
     if random.chance(FREES_SPACE_PPM) {
+        let sleeper =
+            if plan.has_sleeper { Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?) } else { None };
         free_space(&mut cluster, judge).await?;
+        if let Some(sleeper) = sleeper {
+            sleeper.wake().await?;
+        }
     }
     check_every_file(judge).await?;
     cluster.check_invariants(&shared.oracle, InspectionDepth::Everything)?;
@@ -196,6 +202,10 @@ async fn rounds(
             }
             Some((node, _)) => judge.user.client().set_node_mode(node.id, NodeMode::Active).await?,
             None => {}
+        }
+        if plan.holds_uploads && random.chance(OPERATOR_PPM) {
+            let nodes: Vec<NodeName> = (0..random.within(1..=3)).map(|_| plan.storage_node(random)).collect();
+            operator::replace_during_upload(cluster, judge, &nodes, number).await?;
         }
         if plan.recovers_metadata && random.chance(OPERATOR_PPM) {
             cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;

@@ -1,9 +1,10 @@
 //! What an operator does to a simulated cluster: recovers its metadata, and retires storage nodes.
 
-use crate::checked_user::CheckedUser;
+use crate::checked_user::{CHUNK_BYTES, CheckedUser};
 use crate::cluster::{Member, NodeName};
 use crate::content::Content;
 use crate::fault::{Fault, FaultKind};
+use crate::held_upload::HeldUpload;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::{Client, ClientError, FileName};
@@ -22,7 +23,7 @@ pub const DRAINS_END: &str = "drains-end";
 
 pub const MOVES_END: &str = "moves-end";
 
-/// Maximum time for a drain. It includes the wait for uploads that were given up.
+/// Maximum time for a drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of log entries that old metadata writes before it meets the storage nodes.
 const FORKED_ENTRIES: u64 = 30;
@@ -158,8 +159,8 @@ async fn read_backup(client: &Client) -> Result<Vec<u8>, AnyError> {
 pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     let began = Instant::now();
     loop {
-        let left = judge.user.client().count_copies(Some(node.id), drop).await?;
-        if left.under_replicated == 0 {
+        let left = judge.user.client().drain_progress(node.id, began).await?;
+        if left.is_done() {
             judge.shared.tally.checked(DRAINS_END, 1);
             return Ok(());
         }
@@ -177,6 +178,25 @@ pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, 
     judge.user.client().set_node_mode(node.id, NodeMode::Removed).await?;
     cluster.recover(node).await?;
     cluster.until_whole(judge.user).await.map(drop)
+}
+
+/// Drains and replaces these storage nodes one after the other, while an upload is open. `number` must differ between calls.
+pub async fn replace_during_upload(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    nodes: &[NodeName],
+    number: u64,
+) -> Verdict {
+    let chunk = u64::from(CHUNK_BYTES);
+    let upload = HeldUpload::begin(judge, FileName::new(format!("held/{number}"))?, 7 * chunk / 2, 5 * chunk).await?;
+    for node in nodes {
+        match judge.user.client().set_node_mode(node.id, NodeMode::Draining).await {
+            Err(ClientError::Refused(Refusal::DomainNeeded(_))) => continue,
+            set => set?,
+        }
+        replace_drained(cluster, judge, *node).await?;
+    }
+    upload.finish().await
 }
 
 /// Restarts a storage node and the others on its host in another zone.

@@ -11,6 +11,7 @@ mod nodes;
 mod operation;
 mod operator;
 mod repair;
+mod retirement;
 
 pub use nodes::Nodes;
 

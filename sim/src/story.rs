@@ -19,6 +19,7 @@ mod names;
 mod operators;
 mod placement;
 mod repair;
+mod retirements;
 mod settings;
 pub mod space;
 mod stopping;
@@ -100,6 +101,7 @@ impl Story {
             disks::all(),
             space::all(),
             operators::all(),
+            retirements::all(),
             placement::all(),
             hosts::all(),
             stopping::all(),

@@ -47,6 +47,10 @@ pub struct RunPlan {
     pub moves_copies: bool,
     /// Number of consecutive storage nodes on each host. There are at least two hosts.
     pub nodes_per_host: u64,
+    /// True if storage nodes are sometimes drained and replaced while an upload is open.
+    pub holds_uploads: bool,
+    /// True if a client stands still with unanswered requests while the space of deleted files is freed.
+    pub has_sleeper: bool,
     /// The kinds of faults that this run injects, each with its weight. A fault with twice the weight is twice as
     /// likely.
     kinds: Vec<(FaultKind, u64)>,
@@ -84,6 +88,7 @@ impl RunPlan {
         let snapshot_entries = if often { random.within(FREQUENT_SNAPSHOTS) } else { SNAPSHOT_ENTRIES_DEFAULT };
         let changes_settings = random.chance(300_000);
         let keeps_holes = random.chance(200_000);
+        let changes_modes = random.chance(300_000);
         RunPlan {
             shape: ClusterShape { metadata, storage, users, snapshot_entries },
             link,
@@ -92,9 +97,11 @@ impl RunPlan {
             changes_settings,
             keeps_holes,
             recovers_metadata: random.chance(300_000),
-            changes_modes: random.chance(300_000),
+            changes_modes,
             moves_copies: random.chance(400_000),
             nodes_per_host: if random.chance(400_000) { random.within(2..=3).min(storage - 1) } else { 1 },
+            holds_uploads: changes_modes && storage > 3 && random.chance(700_000),
+            has_sleeper: random.chance(600_000),
             kinds,
             victim,
             metadata_victim,
@@ -195,6 +202,8 @@ impl fmt::Display for RunPlan {
         write!(f, "{}", if self.changes_modes { "drains and maintenance, " } else { "" })?;
         write!(f, "{}", if self.moves_copies { "moving copies, " } else { "" })?;
         write!(f, "{} storage nodes per host, ", self.nodes_per_host)?;
+        write!(f, "{}", if self.holds_uploads { "drains during uploads, " } else { "" })?;
+        write!(f, "{}", if self.has_sleeper { "a client that stands still, " } else { "" })?;
         write!(f, "a snapshot after {snapshot_entries} entries, ")?;
         write!(f, "loss {} ppm, packets up to {} bytes, ", link.loss_ppm, link.udp_payload_max)?;
         write!(f, "up to {faults_max} faults per round, {victim} ")?;

@@ -3,7 +3,7 @@
 use crate::cluster::{bytes, wait_until};
 use crate::repair::{copies, health, start_cluster};
 
-/// Tests promises A88 and A89 (`docs/PROMISES.md`).
+/// Tests promises A88, A89 and A90 (`docs/PROMISES.md`).
 #[test]
 fn a_drained_node_is_removed_and_nothing_is_missing() {
     let cluster = start_cluster(1, 4);
@@ -13,6 +13,10 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
     let (node, other) = (holders[0].as_str(), holders[1].as_str());
     cluster.run(&["drain", "storage-9"]).fails(3, "there is no node storage-9");
     cluster.run(&["nodes", "remove", node, "--force"]).fails(6, "neither dead nor drained");
+    cluster.run(&["replication", "--name", "a", "--copies", "4"]).succeeds();
+    let stuck = cluster.run(&["drain", node]);
+    assert!(stuck.stderr.contains("a needs 4 copies"), "{}", stuck.stderr);
+    cluster.run(&["replication", "--name", "a", "--copies", "3"]).succeeds();
     let drained = cluster.run(&["drain", node]).succeeds();
     assert!(drained.stderr.contains("may be switched off"), "{}", drained.stderr);
     cluster.run(&["drain", other]).fails(6, "only 2 would be left");
@@ -21,6 +25,9 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
     assert!(copies(&cluster, "a").iter().all(|(holders, _)| holders.len() == 3));
     assert_eq!(cluster.json(&["status"])["storage"]["nodes"], 3);
     assert!(cluster.get("a") == content);
+    cluster.run(&["maintenance", other]).succeeds();
+    cluster.run(&["maintenance", &holders[2]]).fails(6, "a write needs 2 storage nodes");
+    cluster.run(&["maintenance", &holders[2], "--force"]).succeeds();
 }
 
 /// Tests promises A89 and A91 (`docs/PROMISES.md`).

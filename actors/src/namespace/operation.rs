@@ -2,12 +2,13 @@
 
 use super::NamespaceArguments;
 use crate::repair_scheduler::RepairMessage;
-use dfs_core::id::{NodeId, NodeName};
-use dfs_core::meta;
+use dfs_core::id::NodeName;
+use dfs_core::meta::{self, RecordRequest};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
-use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{ChangeSettings, DiscardUnknown, ExplainChunks, ExplainedChunks, SetNodeMode};
+use dfs_core::wire::metadata::{
+    AddMetadataNode, ChangeSettings, DiscardUnknown, ExplainChunks, ExplainedChunks, RemoveMetadataNode, SetNodeMode,
+};
 use tokio::time::Instant;
 
 impl NamespaceArguments {
@@ -30,20 +31,31 @@ impl NamespaceArguments {
         Ok(())
     }
 
-    pub(super) async fn add_member(&self, node: NodeAddress, client: &str) -> Result<(), Refusal> {
-        self.raft.add_member(node).await?;
-        self.events.add(
-            "node",
-            None,
-            format!("{client} has added {} at {}", NodeName::metadata(node.node), node.address),
-        );
-        Ok(())
+    pub(super) async fn add_member(&self, request: AddMetadataNode, client: &str) -> Result<(), Refusal> {
+        let AddMetadataNode { request, first_tried, node } = request;
+        let text = format!("{client} has added {} at {}", NodeName::metadata(node.node), node.address);
+        self.change_members(RecordRequest { request, first_tried }, self.raft.add_member(node), text).await
     }
 
-    pub(super) async fn remove_member(&self, node: NodeId, client: &str) -> Result<(), Refusal> {
-        self.raft.remove_member(node).await?;
-        self.events.add("node", None, format!("{client} has removed {}", NodeName::metadata(node)));
-        Ok(())
+    pub(super) async fn remove_member(&self, request: RemoveMetadataNode, client: &str) -> Result<(), Refusal> {
+        let RemoveMetadataNode { request, first_tried, node } = request;
+        let text = format!("{client} has removed {}", NodeName::metadata(node));
+        self.change_members(RecordRequest { request, first_tried }, self.raft.remove_member(node), text).await
+    }
+
+    /// Changes the members of the metadata cluster, unless an earlier try of the request has done so.
+    async fn change_members(
+        &self,
+        request: RecordRequest,
+        change: impl Future<Output = Result<(), Refusal>>,
+        event: String,
+    ) -> Result<(), Refusal> {
+        if self.raft.read(move |view| meta::was_executed(view, &request)).await? {
+            return Ok(());
+        }
+        change.await?;
+        self.events.add("node", None, event);
+        self.raft.write(request).await
     }
 
     pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &str) -> Result<(), Refusal> {

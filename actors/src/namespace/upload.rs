@@ -111,7 +111,20 @@ impl NamespaceArguments {
 
     pub(super) async fn commit(&self, request: CommitFile) -> Result<FileInfo, Refusal> {
         let reports = self.check_reports(request.file, request.reports).await?;
-        self.raft.write(CommitFile { reports, ..request }).await
+        let CommitFile { file, nonce, .. } = request;
+        let committed = self.raft.write(CommitFile { reports: reports.clone(), ..request }).await;
+        // A refused commit records nothing, and repair copies only recorded chunks.
+        if let (Err(Refusal::CopiesPending { .. }), Some(&GroupReport { group, epoch, .. })) =
+            (&committed, reports.first())
+        {
+            let request = AllocateGroup { file, nonce, group, epoch, excluded: Vec::new(), reports };
+            match self.raft.write(PlaceGroup { request, nodes: Vec::new() }).await {
+                // Another try may have committed the file meanwhile. The next one finds out.
+                Ok(_) | Err(Refusal::UploadGone) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        committed
     }
 
     /// Checks that the storage nodes have confirmed the copies that a client reports.

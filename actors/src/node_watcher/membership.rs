@@ -251,15 +251,19 @@ impl WatcherArguments {
         deadline: Instant,
     ) -> Result<u32, Refusal> {
         let taken = u32::try_from(reports.len()).unwrap_or(u32::MAX);
-        let (mut copies, mut receipts) = (Vec::new(), Vec::new());
+        let (mut written, mut copies, mut receipts) = (Vec::new(), Vec::new(), Vec::new());
         for report in reports {
             match report {
                 Report::Copies { report, proofs } => copies.push((report, proofs)),
+                Report::Written { report, proofs } => written.push((report, proofs)),
                 Report::Receipt { receipt, proof } => receipts.push((receipt, proof)),
                 Report::Damaged { chunk, epoch } => {
                     receipts.push((Receipt::of_damage(chunk, epoch), CopyProof::default()));
                 }
             }
+        }
+        if !written.is_empty() {
+            copies.splice(..0, self.raft.read_local(move |view| meta::unrecorded_chunks(view, written)).await?);
         }
         let (copies, receipts) = match (copies.is_empty(), receipts.is_empty()) {
             (true, true) => return Ok(taken),

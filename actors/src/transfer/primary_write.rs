@@ -11,6 +11,7 @@
 //! 3. The replicas receive the checksums only after the primary has compared its own with those of the client.
 //! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
 //!    makes the copies that are still missing.
+//! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has reported it.
 //!
 //! A small chunk arrives with its request, and is forwarded in the same way: nobody waits in step 1.
 //!
@@ -26,7 +27,8 @@ use bytes::Bytes;
 use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
-    DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, STRAGGLER_WAIT_MS,
+    DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, SMALL_FILE_BYTES_MAX,
+    STRAGGLER_WAIT_MS,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;
@@ -74,6 +76,8 @@ pub async fn serve<T>(node: StorageNode, turn: impl Future<Output = T>, inbound:
             if reply(send, written).await.is_err() {
                 // The client has disconnected, so this node reports the copies to the metadata leader.
                 node.reports.add(Report::Copies { report, proofs });
+            } else if !request.may_be_small_file() {
+                node.reports.add(Report::Written { report, proofs });
             }
         }
         Err(TransferError::Refused(refusal)) => {
@@ -128,6 +132,11 @@ impl AcceptedWrite {
             patience: Duration::from_millis(patience_ms.min(REPLICA_PATIENCE_MAX_MS).into()),
             client: client.to_owned(),
         })
+    }
+
+    /// Returns true if the chunk may be that of a small file, which the metadata does not know before its commit.
+    fn may_be_small_file(&self) -> bool {
+        self.chunk.index.0 == 0 && self.length < self.placement.chunk_size.bytes().min(SMALL_FILE_BYTES_MAX)
     }
 
     /// Returns the copy of the chunk that `target` should get.

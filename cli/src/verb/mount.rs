@@ -95,6 +95,7 @@ impl MountArgs {
         let patient = ClientSettings {
             operation_timeout: timeout,
             too_few_nodes_timeout: timeout,
+            repair_timeout: timeout,
             read_timeout: timeout,
             ..ClientSettings::default()
         };

@@ -142,7 +142,7 @@ fn verdict_text(verdict: NodeVerdict) -> &'static str {
     }
 }
 
-fn way_out(why: WaitReason) -> &'static str {
+pub fn way_out(why: WaitReason) -> &'static str {
     match why {
         WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",

@@ -67,7 +67,8 @@ impl Client {
     /// # Errors
     /// The node does not respond at this address, or belongs to another cluster.
     pub async fn add_metadata_node(&self, node: NodeAddress) -> Result<(), ClientError> {
-        self.0.leader.ask(&AddMetadataNode { node }, Subject::Cluster).await
+        let (request, first_tried) = self.new_request().await?;
+        self.0.leader.ask(&AddMetadataNode { request, first_tried, node }, Subject::Cluster).await
     }
 
     /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
@@ -75,7 +76,8 @@ impl Client {
     /// # Errors
     /// The other metadata nodes have no majority without it.
     pub async fn remove_metadata_node(&self, node: NodeId) -> Result<(), ClientError> {
-        self.0.leader.ask(&RemoveMetadataNode { node }, Subject::Cluster).await
+        let (request, first_tried) = self.new_request().await?;
+        self.0.leader.ask(&RemoveMetadataNode { request, first_tried, node }, Subject::Cluster).await
     }
 
     /// Returns the next part of a backup of the metadata. `position` is what the previous part contained, and absent for

@@ -28,7 +28,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Replaced`] if the file has changed. If [`ClientError::needs_new_upload`], stage the bytes again.
     pub async fn commit_edit(&self, staged: &StagedUpload, edit: Edit) -> Result<FileInfo, ClientError> {
-        staged.clone().commit(&self.0, Some(edit)).await
+        staged.clone().commit(&self.0, Some(edit), &()).await
     }
 
     /// Merges the extents of a file if it has too many for another append.

@@ -66,5 +66,5 @@ pub(crate) async fn merge(client: &Arc<Inner>, file: Arc<FileSnapshot>) -> Resul
     };
     let (base, attributes) = (Some(info.revision()), AttributeChange::default());
     let edit = Edit { base, ranges, size: info.size, attributes, target: EditTarget::Merge };
-    stage(client, ReaderSource(reader), request).await?.commit(client, Some(edit)).await
+    stage(client, ReaderSource(reader), request).await?.commit(client, Some(edit), &()).await
 }

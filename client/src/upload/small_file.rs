@@ -11,12 +11,13 @@ use super::{Reaction, UploadRequest};
 use crate::client::Inner;
 use crate::error::{ClientError, Subject};
 use dfs_core::id::UploadNonce;
-use dfs_core::limit::SMALL_FILE_BYTES_MAX;
+use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
 use dfs_core::wire::metadata::{
     ChunkReport, CreateFile, GroupPlacement, PrepareFile, PreparedFile, Replace, StoreFile,
 };
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Returns true if a file with this first chunk is small. `said` is the size of the source in bytes, if it is known.
 pub(super) fn is_small(request: &UploadRequest<'_>, said: Option<u64>, first: Option<&Chunk>) -> bool {
@@ -44,7 +45,7 @@ pub(super) async fn stage(
         attributes: request.attributes,
         replace: request.replace,
     };
-    let prepare = PrepareFile { create: create.clone() };
+    let (prepare, began) = (PrepareFile { create: create.clone() }, Instant::now());
     let PreparedFile { replication, placement, permit } = client.leader.ask(&prepare, subject).await?;
     let report = match chunk {
         Some(chunk) => match send(client, &placement, chunk, patience).await {
@@ -53,6 +54,10 @@ pub(super) async fn stage(
         },
         None => None,
     };
+    // Only the client knows that it has not tried to store the file yet. The leader might have to say "outcome unknown".
+    if began.elapsed() > Duration::from_millis(SMALL_FILE_MS) {
+        return Ok(None);
+    }
     let create = CreateFile { replication: Some(replication), ..create };
     let store = StoreFile { create, placement, permit, chunk: report, edit: None };
     Ok(Some(StagedUpload(CommitRequest::Small(Box::new(store)))))

@@ -12,7 +12,9 @@ use super::{
     report, request, resume, small_file, surplus, upload,
 };
 use crate::checksum::Digest;
-use crate::id::{BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, StoreId, UploadNonce};
+use crate::id::{
+    BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, RequestId, StoreId, UploadNonce,
+};
 use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::location::Location;
 use crate::position::{LeadershipId, LogPosition};
@@ -113,6 +115,7 @@ commands! {
     SetReplication => Replication,     replication::set;
     ConfirmPosition => bool,           history::confirm;
     DiscardUnknown => bool,            recovery::discard_unknown;
+    RecordRequest  => (),              request::record;
     RecordEvents   => (),              event::record;
     SetAttributes  => (),              attribute::set;
 }
@@ -141,6 +144,15 @@ pub struct ConfirmPosition {
     pub node: NodeId,
     /// The position. The leader has checked its signature.
     pub position: LogPosition,
+}
+
+/// Records that a request was executed outside the state machine, such as a change of the Raft members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordRequest {
+    /// The random id of the request.
+    pub request: RequestId,
+    /// The cluster time when the client first tried the request.
+    pub first_tried: ClusterTime,
 }
 
 /// Adds to the log of decisions.
@@ -369,6 +381,7 @@ impl Command {
             Command::SetReplication(request) => (request.request, request.first_tried),
             Command::SetNodeMode(request) => (request.request, request.first_tried),
             Command::SetAttributes(request) => (request.request, request.first_tried),
+            Command::RecordRequest(request) => (request.request, request.first_tried),
             _ => return self.run(tx),
         };
         match request::kept(tx, id, first_tried)? {
@@ -432,6 +445,7 @@ impl fmt::Display for Command {
             }
             Command::ConfirmPosition(ConfirmPosition { node, .. }) => write!(f, "confirm the position of node {node}"),
             Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
+            Command::RecordRequest(RecordRequest { request, .. }) => write!(f, "record request {request}"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::ResumeUpload(request) => {
                 write!(f, "resume {:?} (nonce {})", request.name.as_str(), request.nonce)

@@ -1,7 +1,7 @@
 //! Counts the live copies of chunks, and finds the names of the files that lack some.
 
 use super::error::{MetadataError, StateError};
-use super::record::{FileRecord, read};
+use super::record::{AppendedContent, FileRecord, FileState, RemovedFile, read, read_referred};
 use super::view::StateReader;
 use super::{extent, group_facts, key, scan_groups, tree};
 use crate::id::{FileId, NodeId};
@@ -10,7 +10,7 @@ use crate::location::{Domains, can_improve};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::repair::{FileStatus, GroupFacts, GroupScan, ScanRange};
-use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk, NodeMode};
+use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk, FileKind, NodeMode};
 use std::collections::BTreeMap;
 
 /// No key of a group or of its index entries is longer.
@@ -40,7 +40,7 @@ pub fn count_copies(
         let totals = count(content, without, live);
         page.totals += totals;
         if totals.under_replicated > 0 || totals.misplaced > 0 {
-            page.files.extend(names(view, content[0].file)?.into_iter().map(|name| FileAtRisk { name, totals }));
+            page.files.extend(at_risk(view, &content[0], totals)?);
         }
     }
     Ok(page)
@@ -67,18 +67,40 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
             misplaced: is_misplaced.into(),
             under_replicated,
             under_replicated_bytes,
+            without_active_copy: u64::from(
+                group.purpose == FileStatus::Visible && others().all(|(mode, _)| *mode != NodeMode::Active),
+            ),
             unavailable: u64::from(others().next().is_none()),
         };
     }
     totals
 }
 
-/// Returns the names of up to [`NAMES_PER_CONTENT_MAX`] files that use a content: its own file, then the newest others.
-fn names(view: &dyn StateReader, content: FileId) -> Result<Vec<FileName>, StateError> {
+/// Returns the files that use the content of a group. If none has a name, returns the upload or the removed version itself.
+fn at_risk(view: &dyn StateReader, group: &GroupFacts, totals: ChunkTotals) -> Result<Vec<FileAtRisk>, StateError> {
+    let file = |name, kind, copies| FileAtRisk { name, kind, copies, totals };
+    if group.purpose == FileStatus::Visible {
+        let named = names(view, group.file, 0)?.into_iter();
+        return Ok(named.map(|(name, copies)| file(name, FileKind::Named, copies)).collect());
+    }
+    Ok(match read_referred::<FileRecord>(view, &key::file(group.file))?.state {
+        FileState::Open(open) => vec![file(open.name, FileKind::Upload, group.replication)],
+        FileState::Removed(RemovedFile { name, .. }) | FileState::Appended(AppendedContent { name, .. }) => {
+            vec![file(name, FileKind::Removed, group.replication)]
+        }
+        _ => Vec::new(),
+    })
+}
+
+/// Returns up to [`NAMES_PER_CONTENT_MAX`] files that use a content and ask for at least `copies_min` copies: its own file,
+/// then the newest others. Each name comes with the copies that the file asks for.
+pub fn names(view: &dyn StateReader, content: FileId, copies_min: u8) -> Result<Vec<(FileName, u8)>, StateError> {
     let (mut names, mut next, mut before) = (Vec::new(), Some(content), FileId(u64::MAX));
     while let Some(file) = next.filter(|_| names.len() < NAMES_PER_CONTENT_MAX) {
-        if let Some(committed) = read::<FileRecord>(view, &key::file(file))?.as_ref().and_then(FileRecord::committed) {
-            names.push(tree::name(view, committed.directory, &committed.component)?);
+        if let Some(record) = read::<FileRecord>(view, &key::file(file))?
+            && let Some(committed) = record.committed().filter(|_| record.asked_replication >= copies_min)
+        {
+            names.push((tree::name(view, committed.directory, &committed.component)?, record.asked_replication));
         }
         next = extent::users(view, content, before, 1)?.pop();
         before = next.map_or(before, |user| FileId(user.0 - 1));

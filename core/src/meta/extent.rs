@@ -144,7 +144,7 @@ pub(super) fn add(
 
 /// Returns the result of an append or an edit in place that was committed before, for a repeated request.
 pub fn appended(view: &dyn StateReader, appended: &AppendedContent) -> Result<FileInfo, MetadataError> {
-    let grown: FileRecord = read(view, &key::file(appended.to))?.ok_or(Refusal::UploadGone)?;
+    let grown: FileRecord = read(view, &key::file(appended.to))?.ok_or(Refusal::OutcomeUnknown)?;
     Ok(grown.info_at(appended.to, appended.name.clone(), appended.result))
 }
 

@@ -47,6 +47,17 @@ impl StoreGenerations {
         Ok(safe.fold(ChunkMask::EMPTY, |safe, slot| safe.union(ChunkMask::of(slot))))
     }
 
+    /// Returns the chunks of a group that have at least one copy, from which repair can make others.
+    pub fn surviving(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<ChunkMask, StateError> {
+        let mut surviving = ChunkMask::EMPTY;
+        for holder in group.holders() {
+            if self.counts(view, holder)? {
+                surviving = surviving.union(holder.held);
+            }
+        }
+        Ok(surviving)
+    }
+
     /// Returns the nodes assigned to the group that still have the same store (data directory). Copies on the other
     /// nodes would not count.
     pub fn present(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<Vec<NodeId>, StateError> {

@@ -1,5 +1,6 @@
 //! Reads groups of chunks for the repair planner.
 
+use super::copy_limit::CopyLimit;
 use super::error::StateError;
 use super::extent;
 use super::generation::StoreGenerations;
@@ -17,6 +18,7 @@ use crate::wire::metadata::ExplainChunks;
 pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<GroupFacts>, StateError> {
     let grace = RemovalGrace::read(view, time(view)?)?;
     let mut generations = StoreGenerations::default();
+    let mut limit = CopyLimit::read(view)?;
     let (mut facts, mut known) = (Vec::new(), None);
     for (file, index) in places {
         let own = key::group(*file, *index);
@@ -35,12 +37,12 @@ pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<Gro
             });
         }
         // All groups of a file have the same status, and it may take long to find.
-        let purpose = match known.filter(|(known, _)| known == file) {
-            Some((_, purpose)) => purpose,
-            None => status(view, *file, &record, &grace)?,
+        let (purpose, replication) = match known.filter(|(known, _)| known == file) {
+            Some((_, found)) => found,
+            None => (status(view, *file, &record, &grace)?, limit.copies(view, *file, &record)?),
         };
-        known = Some((*file, purpose));
-        facts.push(GroupFacts { file: *file, group: *index, replication: record.replication, purpose, chunks });
+        known = Some((*file, (purpose, replication)));
+        facts.push(GroupFacts { file: *file, group: *index, replication, purpose, chunks });
     }
     Ok(facts)
 }

@@ -21,14 +21,15 @@ use crate::wire::metadata::GroupReport;
 ///
 /// # Errors
 /// [`Refusal::BadReport`] if a storage node has not confirmed its copy, [`Refusal::StaleEpoch`] if other storage nodes were
-/// assigned since, [`Refusal::UploadGone`]. Also fails if `view` is outdated.
+/// assigned since, [`Refusal::OutcomeUnknown`]. Also fails if `view` is outdated.
 pub fn check_reports(
     view: &dyn StateReader,
     nodes: &StorageNodes,
     file: FileId,
     mut reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
-    let record = read::<FileRecord>(view, &key::file(file))?.ok_or(Refusal::UploadGone)?;
+    // Only a commit gets here without a record. An earlier try of it may have succeeded long ago.
+    let record = read::<FileRecord>(view, &key::file(file))?.ok_or(Refusal::OutcomeUnknown)?;
     let open = Some(record).filter(|record| matches!(record.state, FileState::Open(_)));
     for report in &mut reports {
         if let Some(record) = &open {
@@ -47,6 +48,25 @@ pub fn check_reports(
         report.chunks.iter_mut().for_each(|chunk| chunk.proofs.clear());
     }
     Ok(reports)
+}
+
+/// Returns those reports of a primary whose chunks are not recorded yet, but can be. Only they need a log entry.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn unrecorded_chunks(
+    view: &dyn StateReader,
+    reports: Vec<(LateReport, Vec<CopyProof>)>,
+) -> Result<Vec<(LateReport, Vec<CopyProof>)>, StateError> {
+    let mut unrecorded = Vec::new();
+    for (report, proofs) in reports {
+        let ChunkId { blob, index } = report.chunk;
+        let group = read::<GroupRecord>(view, &key::group(blob.file, index.group()))?;
+        if group.is_some_and(|group| group.current().epoch == report.epoch && !group.known().has(index.slot())) {
+            unrecorded.push((report, proofs));
+        }
+    }
+    Ok(unrecorded)
 }
 
 /// Returns those reports of a primary whose copies are all confirmed.

@@ -7,7 +7,8 @@
 use super::error::{MetadataError, StateError};
 use super::record::{Record, RequestRecord, read_referred};
 use super::transaction::Transaction;
-use super::{Outcome, key};
+use super::view::StateReader;
+use super::{Outcome, RecordRequest, key};
 use crate::id::RequestId;
 use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX};
 use crate::refusal::Refusal;
@@ -31,6 +32,19 @@ pub fn kept(
         return Err(Refusal::OutcomeUnknown.into());
     }
     Ok(None)
+}
+
+/// Returns true if a request is recorded as executed, and false if it can be executed now.
+///
+/// # Errors
+/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
+pub fn was_executed(view: &dyn StateReader, request: &RecordRequest) -> Result<bool, MetadataError> {
+    Ok(kept(&Transaction::open(view)?, request.request, request.first_tried)?.is_some())
+}
+
+/// Changes nothing. The result is kept like that of every command with a request id.
+pub fn record(_: &mut Transaction<'_>, _: &RecordRequest) -> Result<(), MetadataError> {
+    Ok(())
 }
 
 /// Keeps the result of a request for retries, and removes the oldest results if there are too many.

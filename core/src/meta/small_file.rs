@@ -12,7 +12,7 @@
 //! **Repeated requests.** A file can be stored for a short time only, and its record exists for longer than that, even if the
 //! file is deleted at once. So a repeated request finds the record, and cannot store the file a second time. If a request is
 //! refused because the time is over or a copy is lost, this is so for ever. Then no other try of it can succeed, and the client
-//! may upload the file in the usual way.
+//! may upload the file in the usual way. A request that comes so late that the record may be gone has an unknown outcome.
 
 use super::error::MetadataError;
 use super::group::{GroupRecord, PlacedNode};
@@ -22,7 +22,9 @@ use super::transaction::Transaction;
 use super::upload::CompleteUpload;
 use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
-use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::limit::{
+    REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX, SMALL_FILE_KNOWN_MS,
+};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
@@ -95,11 +97,14 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, 
 ///
 /// # Errors
 /// [`Refusal::TokenExpired`] if the time to store the file is over, [`Refusal::CopiesLost`] if a copy was not proved or its node
-/// has replaced its disk, and the errors of a commit.
+/// has replaced its disk, [`Refusal::OutcomeUnknown`] if an earlier try may have stored the file, and the errors of a commit.
 pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileInfo, MetadataError> {
     let StoreSmallFile { create, blob, until, nodes, chunk, edit } = command;
     if let Some(known) = tx.get::<FileRecord>(&key::file(blob.file))? {
         return upload::committed(&tx.state, blob.file, &known, create.nonce)?.ok_or(Refusal::UploadGone.into());
+    }
+    if tx.counters.time > until.plus(Duration::from_millis(SMALL_FILE_KNOWN_MS)) {
+        return Err(Refusal::OutcomeUnknown.into());
     }
     if tx.counters.time > *until || !tx.counters.is_reserved(blob.file) {
         return Err(Refusal::TokenExpired.into());

@@ -153,7 +153,8 @@ pub fn check_wanted(
 
 /// Commits an upload, which makes the file visible. The file takes the place of the version that it replaces, if any.
 pub fn commit(tx: &mut Transaction<'_>, request: &CommitFile) -> Result<FileInfo, MetadataError> {
-    let known = tx.get::<FileRecord>(&key::file(request.file))?.ok_or(Refusal::UploadGone)?;
+    // The record is gone if the upload has expired, but also if the file was committed, deleted and freed.
+    let known = tx.get::<FileRecord>(&key::file(request.file))?.ok_or(Refusal::OutcomeUnknown)?;
     if let Some(committed) = committed(&tx.state, request.file, &known, request.nonce)? {
         return Ok(committed);
     }
@@ -246,6 +247,7 @@ impl CompleteUpload {
 }
 
 /// Returns the result of the commit with this nonce if it was executed before. `record` is that of the file version.
+/// Fails with [`Refusal::OutcomeUnknown`] if the record no longer shows who has committed it, or whether anybody has.
 pub fn committed(
     view: &dyn StateReader,
     file: FileId,
@@ -261,6 +263,7 @@ pub fn committed(
             Some(record.info_at(file, removed.name.clone(), record.first_revision(removed.size)))
         }
         FileState::Appended(appended) if appended.nonce == nonce => Some(extent::appended(view, appended)?),
+        FileState::Expired(_) | FileState::Freed | FileState::Abandoned => return Err(Refusal::OutcomeUnknown.into()),
         _ => None,
     })
 }
@@ -309,15 +312,17 @@ fn check_copies(
     record: &FileRecord,
     open: &OpenFile,
 ) -> Result<(), MetadataError> {
-    let mut generations = StoreGenerations::default();
+    let (mut generations, mut chunks) = (StoreGenerations::default(), 0);
     for index in 0..open.groups {
         let group: GroupRecord = read_referred(view, &key::group(file, GroupIndex(index)))?;
         let safe = generations.safe(view, &group, record.replication)?;
-        if !group.known().without(safe).is_empty() {
+        let lacking = group.known().without(safe);
+        if !lacking.without(generations.surviving(view, &group)?).is_empty() {
             return Err(Refusal::CopiesLost.into());
         }
+        chunks += u64::from(lacking.count());
     }
-    Ok(())
+    if chunks == 0 { Ok(()) } else { Err(Refusal::CopiesPending { chunks }.into()) }
 }
 
 /// Returns the upload if it is open and `nonce` (its random id) shows that the caller owns it. Otherwise fails with

@@ -6,7 +6,8 @@
 use super::fill::{Fill, space};
 use super::plan::{has_room, order_copy, source};
 use super::{
-    ChunkFacts, ClusterView, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange, WaitReason,
+    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange,
+    WaitReason,
 };
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_COPIES_MAX};
@@ -167,10 +168,11 @@ impl Balancer {
     ) -> Vec<(NodeId, OrderTask)> {
         let Some(mut search) = self.search.take() else { return Vec::new() };
         let (mut orders, mut waits) = (Vec::new(), false);
-        for group in groups.iter().filter(|group| group.is_stored()) {
+        for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone) {
             // Most chunks of a group are on the same nodes, and need not be compared with all nodes again.
             let mut stays = None;
-            for chunk in &group.chunks {
+            // The commit of an open upload may be waiting for a copy in another failure domain.
+            for chunk in group.chunks.iter().filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes)) {
                 if stays == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
                     continue;
                 }

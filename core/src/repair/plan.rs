@@ -224,7 +224,7 @@ fn need<'g>(
     let unplanned = missing.saturating_sub(returning).saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
     let wait = if !situation.listened {
         Some(WaitReason::Listening)
-    } else if is_moving(group.purpose, situation.time) {
+    } else if is_moving(group.purpose, situation.time) && has_quorum && chunk.all_stay(situation.nodes) {
         Some(WaitReason::UploadUnderWay)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
@@ -248,8 +248,8 @@ fn need<'g>(
     })
 }
 
-/// Returns true if the file is an upload that has made progress recently. The missing copies are then left to the
-/// client and the primaries.
+/// Returns true if the file is an upload that has made progress recently. Copies that it never got are then left to
+/// the client and the primaries.
 fn is_moving(purpose: FileStatus, time: ClusterTime) -> bool {
     match purpose {
         FileStatus::Upload { progress } => time.since(progress) < Duration::from_millis(UPLOAD_QUIET_MS),
@@ -260,7 +260,7 @@ fn is_moving(purpose: FileStatus, time: ClusterTime) -> bool {
 /// Returns true if the chunk has lost no copy and its primary may still be making the missing ones. This is assumed for
 /// [`PENDING_COPY_LEASE_MS`] after `since`, when the missing copies were first found.
 fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, situation: &ClusterView<'_>) -> bool {
-    chunk.copies.iter().all(|copy| copy.stays(situation.nodes))
+    chunk.all_stay(situation.nodes)
         && situation.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
 }
 

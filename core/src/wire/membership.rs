@@ -89,6 +89,14 @@ pub enum Report {
         /// The proofs of the nodes in [`LateReport::holders`], in the same order.
         proofs: Vec<CopyProof>,
     },
+    /// A chunk of an open upload was acknowledged. Its client may be idle or suspended for long before it reports the chunk.
+    /// The report is ignored if the chunk is already recorded.
+    Written {
+        /// The durable copies.
+        report: LateReport,
+        /// The proofs of the nodes in [`LateReport::holders`], in the same order.
+        proofs: Vec<CopyProof>,
+    },
     /// The result of an order.
     Receipt {
         /// The result.

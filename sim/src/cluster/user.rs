@@ -65,6 +65,11 @@ impl User {
         tokio::time::timeout_at(deadline, answer).await.unwrap_or(Err(CallError::TimedOut))
     }
 
+    /// Suspends the user's client as SIGSTOP does, or resumes it. The caller must not poll its operations meanwhile.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        if is_suspended { self.machine.pause() } else { self.machine.resume() }
+    }
+
     /// Stops the user's machine at once.
     pub fn crash(&mut self) {
         self.machine.crash(Crash::Process, || {});

@@ -7,12 +7,13 @@ use crate::moment::{parse_span, span};
 use crate::output::note;
 use crate::runtime::run_with_client;
 use crate::table::count;
+use crate::verb::why::way_out;
 use clap::Args;
-use dfs_client::Client;
+use dfs_client::{Client, DrainProgress, FileName};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{FileAtRisk, Health, NodeMode, StorageNodeInfo};
+use dfs_core::wire::metadata::{FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +34,7 @@ Examples:
   dfs-cli maintenance storage-2 --for 1h
   dfs-cli maintenance storage-2 --cancel
 
-Chunks that no longer have a majority of their copies are still repaired.";
+The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.";
 
 const REMOVE_EXAMPLES: &str = "\
 Example:
@@ -75,8 +76,11 @@ pub struct MaintenanceArgs {
     /// How long the node may be away
     #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "1h")]
     time: Duration,
+    /// Begin although chunks or writes will be unavailable
+    #[arg(long)]
+    force: bool,
     /// End the maintenance now
-    #[arg(long, conflicts_with = "time")]
+    #[arg(long, conflicts_with_all = ["time", "force"])]
     cancel: bool,
     #[command(flatten)]
     target: NodeArgs,
@@ -134,8 +138,12 @@ impl MaintenanceArgs {
             if self.cancel {
                 return activate(client, node).await;
             }
-            let until = client.status().await?.cluster_time.plus(self.time);
-            client.set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
+            if self.force {
+                let until = client.status().await?.cluster_time.plus(self.time);
+                client.set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
+            } else {
+                client.begin_maintenance(node.id, self.time).await?;
+            }
             note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             Ok(())
         })
@@ -148,7 +156,7 @@ impl RemoveArgs {
             let mut example = String::new();
             let remember = |file: FileAtRisk| {
                 if file.totals.unavailable > 0 {
-                    example = format!(", such as of {}", file.name);
+                    example = format!(", such as of {}", describe(file.kind, &file.name));
                 }
             };
             let left = client.count_copies(Some(node.id), remember).await?;
@@ -197,16 +205,19 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
     let (mut most_bytes, mut printed) = (0, String::new());
     loop {
         let counting = Instant::now();
-        let left = client.count_copies(Some(node.id), drop).await?;
-        let info = find(client, node).await?;
+        let progress = client.drain_progress(node.id, began).await?;
+        let (left, info) = (progress.left, &progress.node);
         if info.mode != NodeMode::Draining {
             return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
         }
-        if left.under_replicated == 0 {
+        if progress.is_done() {
             note(format_args!(
                 "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
             ));
             return Ok(());
+        }
+        if !progress.oversized.is_empty() {
+            return Err(too_many_copies(node, &progress));
         }
         let (chunks, bytes) = (count(left.under_replicated, "chunk", "chunks"), left.under_replicated_bytes);
         most_bytes = bytes.max(most_bytes);
@@ -215,16 +226,52 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
         let is_lost = info.health == Health::Dead && left.unavailable > 0;
         let waits =
             stuck.or(is_lost.then_some(WaitReason::NoCopyLeft)).or((!repair.listened).then_some(WaitReason::Listening));
-        let waits = waits.map(|why| format!("; {why}")).unwrap_or_default();
-        let line = format!("{chunks} ({}) to move{waits}", ByteCount(bytes));
+        let waits = waits.map(|why| format!("; {why}{}", stuck_files(why, &progress))).unwrap_or_default();
+        let line = match left.under_replicated {
+            0 => format!("waiting until {node} has reported its chunks of open uploads"),
+            _ => format!("{chunks} ({}) to move{waits}", ByteCount(bytes)),
+        };
         if line != printed {
             let seconds = began.elapsed().as_secs_f64() * bytes as f64 / (most_bytes - bytes) as f64;
             match Duration::try_from_secs_f64(seconds) {
-                Ok(time) if waits.is_empty() => note(format_args!("{line}, about {} left", span(time))),
+                Ok(time) if waits.is_empty() && bytes > 0 => note(format_args!("{line}, about {} left", span(time))),
                 _ => note(&line),
             }
             printed = line;
         }
         sleep(COUNT_INTERVAL.max(counting.elapsed() * PAUSE_SHARE)).await;
+    }
+}
+
+/// Names the files that a drain waits for, and the way out, if the wait needs an operator.
+fn stuck_files(why: WaitReason, progress: &DrainProgress) -> String {
+    if !why.is_stuck() {
+        return String::new();
+    }
+    let files = progress.files.iter().map(|(kind, name)| format!("\n  {}", describe(*kind, name)));
+    format!(": {}. Among the files:{}", way_out(why), files.collect::<String>())
+}
+
+/// Lists the files that need more copies than the other nodes can have.
+fn too_many_copies(node: NodeName, progress: &DrainProgress) -> Failure {
+    for ((kind, name), copies) in &progress.oversized {
+        note(format_args!("{} needs {copies} copies", describe(*kind, name)));
+    }
+    let staying = progress.staying;
+    let lower = match progress.oversized.keys().any(|(kind, _)| *kind == FileKind::Named) {
+        true => format!("run `dfs-cli replication --name NAME --copies {staying}` for each file"),
+        false => "let the uploads finish".to_owned(),
+    };
+    let cause =
+        format!("the drain of {node} cannot end: files need more copies than the {staying} other nodes can have");
+    Failure::new(Exit::Refused, cause)
+        .hint(format_args!("add a storage node, or {lower}; then run this command again. {node} is still draining"))
+}
+
+fn describe(kind: FileKind, name: &FileName) -> String {
+    match kind {
+        FileKind::Named => name.to_string(),
+        FileKind::Upload => format!("{name} (open upload)"),
+        FileKind::Removed => format!("{name} (deleted or replaced)"),
     }
 }

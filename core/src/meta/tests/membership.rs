@@ -129,3 +129,15 @@ fn only_the_newest_events_are_kept() {
     assert!(!machine.state.pairs.contains_key(&key::event(99)));
     assert_eq!(events(&machine.state, u64::MAX).unwrap(), []);
 }
+
+#[test]
+fn a_change_of_the_raft_members_is_executed_once() {
+    let mut machine = Machine::with_nodes(3);
+    let request = RecordRequest { request: RequestId(1), first_tried: ClusterTime(0) };
+    assert_eq!(query(was_executed(&machine.state, &request)), Ok(false));
+    machine.apply(request).unwrap();
+    assert_eq!(query(was_executed(&machine.state, &request)), Ok(true));
+    machine.now += crate::limit::REQUEST_KEPT_MS + 1;
+    machine.apply(Tick).unwrap();
+    assert_eq!(query(was_executed(&machine.state, &request)), Err(Refusal::OutcomeUnknown));
+}

@@ -278,8 +278,8 @@ impl Model {
     }
 
     pub fn commit(&mut self, request: &CommitFile) -> Result<FileInfo, Refusal> {
-        if let Some(upload) = self.uploads.get(&request.file)
-            && let State::Committed(size) | State::Removed(_, size) = upload.state
+        let upload = self.uploads.get(&request.file).ok_or(Refusal::OutcomeUnknown)?;
+        if let State::Committed(size) | State::Removed(_, size) = upload.state
             && upload.request.nonce == request.nonce
         {
             return Ok(self.info(request.file, size));
@@ -296,8 +296,8 @@ impl Model {
         if expected != upload.chunks.len() as u64 || !(0..expected).all(is_there) {
             return Err(Refusal::Incomplete { reported: upload.chunks.len() as u64, expected });
         }
-        if upload.chunks.values().any(|chunk| chunk.holders.len() < QUORUM) {
-            return Err(Refusal::CopiesLost);
+        if let chunks @ 1.. = upload.chunks.values().filter(|chunk| chunk.holders.len() < QUORUM).count() as u64 {
+            return Err(Refusal::CopiesPending { chunks });
         }
         self.check_name(&upload.request.name, upload.request.replace, upload.seen)?;
         let old = self.visible.insert(upload.request.name.to_string(), (request.file, request.size));
@@ -327,6 +327,9 @@ impl Model {
                 }
                 _ => Err(Refusal::UploadGone),
             };
+        }
+        if self.now > until.0.saturating_add(crate::limit::SMALL_FILE_KNOWN_MS) {
+            return Err(Refusal::OutcomeUnknown);
         }
         let is_reserved = |reserved: &ReservedIds| self.now <= reserved.until.0 && reserved.ids.contains(&blob.file);
         if self.now > until.0 || !self.reserved.iter().rev().take(RESERVED_RANGES_MAX).any(is_reserved) {

@@ -281,6 +281,7 @@ fn expected(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
         | Command::RecordEvents(_)
         | Command::ConfirmPosition(_)
         | Command::DiscardUnknown(_)
+        | Command::RecordRequest(_)
         | Command::SetAttributes(_) => {
             unreachable!("the histories have no such command")
         }

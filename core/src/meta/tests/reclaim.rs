@@ -155,7 +155,7 @@ fn an_upload_expires_after_a_time_without_progress() {
     let both = ReclaimSpace { expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(), ..ReclaimSpace::default() };
     assert_eq!(machine.apply(both), Ok(true));
     assert_eq!(freed(&machine), [idle]);
-    assert_eq!(machine.apply(commit_request(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::UploadGone));
+    assert_eq!(machine.apply(commit_request(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::OutcomeUnknown));
     assert!(machine.apply(commit_request(busy, 2, CHUNK.into(), reports)).is_ok());
     assert_eq!(machine.totals()[2], 0);
 }

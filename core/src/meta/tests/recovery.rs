@@ -44,7 +44,7 @@ fn an_upload_cannot_continue_after_a_recovery() {
     let files: Vec<FileId> = (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
     assert_eq!(recover(&mut machine, 0), 2);
     let commit = commit_request(files[0], UploadNonce(0).0, 0, Vec::new());
-    assert_eq!(machine.apply(commit), Err(Refusal::UploadGone));
+    assert_eq!(machine.apply(commit), Err(Refusal::OutcomeUnknown));
     assert_eq!(counters(&machine.state).unwrap().open_uploads, 0);
     machine.upload("open-0", 1);
 }

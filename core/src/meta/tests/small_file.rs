@@ -2,7 +2,7 @@
 
 use super::recovery::recover;
 use super::*;
-use crate::limit::{DELETE_GRACE_MIN_MS, RESERVED_IDS_MS, SMALL_FILE_MS};
+use crate::limit::{DELETE_GRACE_MIN_MS, RESERVED_IDS_MS, SMALL_FILE_KNOWN_MS, SMALL_FILE_MS};
 use crate::token::CopyProof;
 use crate::wire::NodeAddress;
 use crate::wire::membership::{CheckInventory, CheckedInventory, InventoryRecord};
@@ -73,7 +73,18 @@ fn a_file_is_stored_once() {
     while machine.apply(reclaim.clone()).unwrap() {}
     machine.apply(ReclaimSpace { deleted_before: 1, ..reclaim }).unwrap();
     assert!(!machine.state.pairs.contains_key(&key::file(file)));
-    assert_eq!(machine.apply(command), Err(Refusal::TokenExpired));
+    assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
+}
+
+#[test]
+fn a_late_file_is_uploaded_again_only_while_a_stored_one_would_have_a_record() {
+    let mut machine = Machine::with_nodes(3);
+    let file = reserve(&mut machine);
+    let command = small(&machine, file, "a");
+    machine.now += SMALL_FILE_MS + SMALL_FILE_KNOWN_MS;
+    assert_eq!(machine.apply(command.clone()), Err(Refusal::TokenExpired));
+    machine.now += 1;
+    assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
 
 #[test]
@@ -135,7 +146,7 @@ fn a_recovery_keeps_the_chunks_of_files_that_were_stored_after_the_backup() {
     recover(&mut restored, 0);
     assert_eq!(judged(&restored, lost).unknown.len(), 1);
     assert_eq!(judged(&restored, file).unknown.len(), 0);
-    assert_eq!(restored.apply(small(&machine, lost, "lost")), Err(Refusal::TokenExpired));
+    assert_eq!(restored.apply(small(&machine, lost, "lost")), Err(Refusal::OutcomeUnknown));
     restored.now = time(&restored.state).unwrap().0 + 2 * RESERVED_IDS_MS;
     restored.apply(Tick).unwrap();
     assert_eq!(judged(&restored, lost).unknown.len(), 1);

@@ -238,10 +238,16 @@ fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
     machine.allocate(AllocateGroup { reports: first, ..allocate_request(file, 1, 0, 1) }, &[]).unwrap();
     machine.register(2, 20, 99).unwrap();
     let commit = commit_request(file, 1, u64::from(CHUNK), Vec::new());
-    assert_eq!(machine.apply(commit.clone()), Err(Refusal::CopiesLost));
+    assert_eq!(machine.apply(commit.clone()), Err(Refusal::CopiesPending { chunks: 1 }));
+    let mut hopeless = machine.clone();
+    hopeless.register(1, 21, 98).unwrap();
+    assert_eq!(hopeless.apply(commit.clone()), Err(Refusal::CopiesLost));
     // A repeated report of the copy on the lost store does not count either.
     let again = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 2])])];
-    assert_eq!(machine.apply(CommitFile { reports: again, ..commit.clone() }), Err(Refusal::CopiesLost));
+    assert_eq!(
+        machine.apply(CommitFile { reports: again, ..commit.clone() }),
+        Err(Refusal::CopiesPending { chunks: 1 })
+    );
     let third = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 3])])];
     assert_eq!(machine.apply(CommitFile { reports: third, ..commit }).unwrap().size, u64::from(CHUNK));
     // Lost copies of another upload do not matter.

@@ -86,9 +86,15 @@ fn pending_copies_are_left_to_their_primary_for_a_while() {
 }
 
 #[test]
-fn an_upload_in_progress_is_not_repaired() {
-    let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
-    let (facts, since) = group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])]);
+fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
+    let draining = NodeFacts { mode: NodeMode::Draining, ..alive() };
+    let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive(), draining]);
+    for held in [&[on(1), on(2), on(3)][..], &[on(1), on(2), on(5)], &[on(1)]] {
+        let (facts, since) = group(1, vec![chunk(1, 0, held)]);
+        let upload = GroupFacts { purpose: FileStatus::Upload { progress: ClusterTime(3_600_000) }, ..facts };
+        assert!(!copies(&plan_for(&[(upload, since)], &nodes, &mut OrderLeases::default())).is_empty(), "{held:?}");
+    }
+    let (facts, since) = group(1, vec![chunk(1, 0, &[on(1), on(2)])]);
     let upload = |quiet| {
         let purpose = FileStatus::Upload { progress: ClusterTime(3_600_000 - quiet) };
         [(GroupFacts { purpose, ..facts.clone() }, since)]

@@ -39,6 +39,10 @@ pub struct Leadership {
 /// Adds a metadata node to the cluster. It gets its vote when it has caught up. The node must be running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddMetadataNode {
+    /// A random id of this change. A retry has the same id.
+    pub request: RequestId,
+    /// The cluster time when the client first tried this request, as in [`ChangeSettings`].
+    pub first_tried: ClusterTime,
     /// The id and the address of the new node.
     pub node: NodeAddress,
 }
@@ -46,6 +50,10 @@ pub struct AddMetadataNode {
 /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveMetadataNode {
+    /// A random id of this change. A retry has the same id.
+    pub request: RequestId,
+    /// The cluster time when the client first tried this request, as in [`ChangeSettings`].
+    pub first_tried: ClusterTime,
     /// The id of the node.
     pub node: NodeId,
 }

@@ -91,8 +91,23 @@ pub struct CountedCopies {
 pub struct FileAtRisk {
     /// The name of the file.
     pub name: FileName,
+    /// Whether the file has this name now.
+    pub kind: FileKind,
+    /// The number of copies that the file needs.
+    pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
+}
+
+/// How a [`FileAtRisk`] relates to its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum FileKind {
+    /// The file has the name.
+    Named,
+    /// The upload is open. The file gets the name with its commit.
+    Upload,
+    /// The version was deleted or replaced, and can be restored.
+    Removed,
 }
 
 /// Numbers of chunks, by their live copies.
@@ -106,6 +121,8 @@ pub struct ChunkTotals {
     pub under_replicated_bytes: u64,
     /// Number of chunks without a live copy.
     pub unavailable: u64,
+    /// Number of chunks of named files without a live copy on a node that is neither draining nor in maintenance.
+    pub without_active_copy: u64,
     /// Number of chunks with all their copies, of which one should move to another failure domain.
     pub misplaced: u64,
     /// Number of live copies, each confirmed by its node.
@@ -118,6 +135,7 @@ impl std::ops::AddAssign for ChunkTotals {
         self.under_replicated += other.under_replicated;
         self.under_replicated_bytes += other.under_replicated_bytes;
         self.unavailable += other.unavailable;
+        self.without_active_copy += other.without_active_copy;
         self.misplaced += other.misplaced;
         self.copies += other.copies;
     }

@@ -1,0 +1,101 @@
+//! Takes storage nodes out of service: checks a maintenance before it begins, and follows a drain.
+
+use super::Client;
+use crate::error::ClientError;
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
+use dfs_core::maintenance::find_risk;
+use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What a drain still waits for.
+#[derive(Clone, Debug)]
+pub struct DrainProgress {
+    /// The draining node.
+    pub node: StorageNodeInfo,
+    /// The chunks on the node, with the copies that they have elsewhere.
+    pub left: ChunkTotals,
+    /// Some of the files with chunks to move.
+    pub files: BTreeSet<(FileKind, FileName)>,
+    /// Some of the files that need more copies than `staying` nodes can have, each with this number of copies. The drain
+    /// cannot end while there is one.
+    pub oversized: BTreeMap<(FileKind, FileName), u8>,
+    /// Number of storage nodes that are not draining.
+    pub staying: usize,
+    /// True while the node may have chunks of open uploads that it reports with its next heartbeat.
+    pub awaits_heartbeat: bool,
+}
+
+impl DrainProgress {
+    /// Returns true if no chunk needs the node any more.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.left.under_replicated == 0 && !self.awaits_heartbeat
+    }
+}
+
+impl Client {
+    /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.
+    ///
+    /// # Errors
+    /// The node does not exist.
+    pub async fn drain_progress(&self, node: NodeId, began: Instant) -> Result<DrainProgress, ClientError> {
+        let (has_uploads, draining_for) = (self.status().await?.open_uploads > 0, began.elapsed());
+        let nodes = self.nodes().await?.storage;
+        let (info, staying) = (find(&nodes, node)?.clone(), nodes.iter().filter(|info| info.mode.stays()).count());
+        let has_reported = info.silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < draining_for);
+        let awaits_heartbeat = has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
+        let (mut files, mut oversized) = (BTreeSet::new(), BTreeMap::new());
+        let remember = |FileAtRisk { name, kind, copies, .. }| {
+            if usize::from(copies) > staying && oversized.len() < DRAIN_FILES_NAMED_MAX {
+                oversized.insert((kind, name.clone()), copies);
+            }
+            if files.len() < DRAIN_FILES_NAMED_MAX {
+                files.insert((kind, name));
+            }
+        };
+        let left = self.count_copies(Some(node), remember).await?;
+        Ok(DrainProgress { node: info, left, files, oversized, staying, awaits_heartbeat })
+    }
+
+    /// Puts a storage node into maintenance for `time`, unless chunks or writes would be unavailable without it.
+    /// [`Client::set_node_mode`] does not check this.
+    ///
+    /// # Errors
+    /// [`ClientError::NodeIndispensable`], or the node does not exist.
+    pub async fn begin_maintenance(&self, node: NodeId, time: Duration) -> Result<(), ClientError> {
+        let before = self.nodes().await?.storage;
+        let mode = find(&before, node)?.mode;
+        self.check_maintenance(node).await?;
+        let until = self.status().await?.cluster_time.plus(time);
+        self.set_node_mode(node, NodeMode::Maintenance { until }).await?;
+        // Of two operators who do this at once, at least one sees the other's node now.
+        let is_same = |info: &StorageNodeInfo| {
+            info.address.node == node || find(&before, info.address.node).is_ok_and(|known| known.mode == info.mode)
+        };
+        if self.nodes().await?.storage.iter().all(is_same) {
+            return Ok(());
+        }
+        let checked = self.check_maintenance(node).await;
+        if checked.is_err() {
+            self.set_node_mode(node, mode).await?;
+        }
+        checked
+    }
+
+    async fn check_maintenance(&self, node: NodeId) -> Result<(), ClientError> {
+        let on_node = self.count_copies(Some(node), drop).await?;
+        match find_risk(node, &self.nodes().await?.storage, on_node, &self.settings().await?) {
+            Some(risk) => Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk }),
+            None => Ok(()),
+        }
+    }
+}
+
+fn find(nodes: &[StorageNodeInfo], node: NodeId) -> Result<&StorageNodeInfo, ClientError> {
+    nodes.iter().find(|info| info.address.node == node).ok_or(ClientError::Refused(Refusal::UnknownNode))
+}

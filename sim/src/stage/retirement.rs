@@ -1,0 +1,64 @@
+//! Steps with clients that stand still, and with storage nodes that leave meanwhile.
+
+use super::{Nodes, Stage, require};
+use crate::held_upload::HeldUpload;
+use crate::sleeper::Sleeper;
+use dfs_client::FileName;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const MAINTENANCE: Duration = Duration::from_secs(3600);
+
+impl<'s> Stage<'s> {
+    /// Uploads the first `first` of `length` bytes from a pipe. Then neither the pipe nor the client does anything.
+    pub async fn hold_upload(&self, name: &str, first: u64, length: u64) -> HeldUpload<'s> {
+        let held = async { HeldUpload::begin(self.user, FileName::new(name)?, first, length).await };
+        self.step(format_args!("hold the upload of {name}"), held).await
+    }
+
+    /// Requires that a held upload succeeds.
+    pub async fn finish_upload(&self, upload: HeldUpload<'s>) {
+        self.step("finish the upload", upload.finish()).await;
+    }
+
+    /// Sends requests of every kind. The client stands still after they were executed, and before it has their replies.
+    pub async fn fall_asleep(&self) -> Sleeper<'s> {
+        let asleep = async {
+            let sleeper = Sleeper::fall_asleep(&mut self.cluster(), self.user.user, self.users[1]).await?;
+            require(sleeper.untested().is_empty(), || format!("no reply was lost of {:?}", sleeper.untested()))?;
+            Ok(sleeper)
+        };
+        self.step("the client stands still", asleep).await
+    }
+
+    /// Lets the client retry its requests. Requires that none is executed again.
+    pub async fn wake(&self, sleeper: Sleeper<'s>) {
+        self.step("the client wakes up", sleeper.wake()).await;
+    }
+
+    /// Requires that a drain cannot end because of exactly these files, which need too many copies.
+    pub async fn expect_oversized(&self, node: Nodes, names: &[&str]) {
+        let are_named = async {
+            let progress = self.observer().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
+            let named: Vec<&str> = progress.oversized.keys().map(|(_, name)| name.as_str()).collect();
+            require(named == names, || format!("it names {named:?}"))
+        };
+        self.step(format_args!("the drain waits for {names:?}"), are_named).await;
+    }
+
+    /// Asks for the maintenance of all these nodes at once. Requires that at most `granted_max` get it, and that the others are
+    /// refused with an error that contains `words`. Without `words`, all must get it.
+    pub async fn ask_for_maintenance(&self, nodes: Nodes, granted_max: usize, words: Option<&str>) {
+        let asked = async {
+            let nodes = self.find(nodes).await?;
+            let ended =
+                join_all(nodes.iter().map(|node| self.observer().begin_maintenance(node.id, MAINTENANCE))).await;
+            let errors: Vec<String> = ended.into_iter().filter_map(|ended| Some(ended.err()?.to_string())).collect();
+            let are_expected = errors.iter().all(|error| words.is_some_and(|words| error.contains(words)));
+            let granted = nodes.len() - errors.len();
+            require(granted <= granted_max && are_expected, || format!("{granted} were granted; {errors:?}"))
+        };
+        self.step(format_args!("ask for the maintenance of {nodes:?}"), asked).await;
+    }
+}

@@ -15,6 +15,7 @@ pub mod gauge;
 mod hello;
 pub mod identity;
 pub mod leader;
+pub mod lock;
 pub mod peers;
 pub mod share;
 mod tls;

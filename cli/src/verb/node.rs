@@ -3,6 +3,7 @@
 mod daemon;
 mod flags;
 mod members;
+mod watchdog;
 
 use crate::certificate;
 use crate::exit::Exit;

@@ -1,5 +1,6 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
+use super::watchdog;
 use crate::certificate::{expiry_warning, refuse_exposed_key};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -50,7 +51,7 @@ pub fn run(
     fault_file: Option<PathBuf>,
 ) -> Result<(), Failure> {
     let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
-    block_on_with(threads, async move {
+    let work = async move {
         let mut interrupt = Interrupt::listen()?;
         let mut environment = Environment::production(&settings).map_err(unusable)?;
         let scope = environment.world.scope.clone();
@@ -85,7 +86,8 @@ pub fn run(
             () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
         }
         outcome
-    })
+    };
+    block_on_with(threads, watchdog::watch(work))
 }
 
 /// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.

@@ -1,0 +1,162 @@
+//! Ends the process of a node whose runtime stands still, so that a service manager can start it again.
+//!
+//! All actors of a node share one thread. If that thread deadlocks or loops, the node logs nothing and ignores SIGTERM. So the
+//! runtime counts ticks, and another thread checks that the count grows.
+//!
+//! The watchdog reads no clock, because clocks jump. It counts its own rounds in which the runtime's thread was blocked, and the
+//! CPU time that this thread used. Neither grows while the process is stopped, or while the thread waits for a busy CPU.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Time between two ticks of the runtime, and between two checks.
+const ROUND: Duration = Duration::from_secs(1);
+/// Number of rounds after which a runtime that stands still ends its process.
+const ROUNDS_MAX: u32 = 30;
+/// The unit of CPU times in `/proc` (`USER_HZ`).
+const CPU_TICK_MS: u64 = 10;
+
+/// Runs `work`, and aborts the process if the calling thread stops polling it.
+pub async fn watch<T>(work: impl Future<Output = T>) -> T {
+    watch_with(ROUND, abort, work).await
+}
+
+async fn watch_with<T>(round: Duration, end: impl FnOnce(&str) + Send + 'static, work: impl Future<Output = T>) -> T {
+    let ticks = Arc::new(AtomicU64::new(0));
+    let watched = Arc::downgrade(&ticks);
+    let started = File::open("/proc/thread-self/stat").and_then(|stat| {
+        spawn(move || {
+            if let Some(cause) = find_standstill(&watched, round, || ThreadUse::read(&stat)) {
+                end(cause);
+            }
+        })
+    });
+    if let Err(error) = started {
+        tracing::warn!(%error, "cannot start the watchdog; this node will not end itself if it hangs");
+    }
+    let tick = async {
+        loop {
+            tokio::time::sleep(round).await;
+            ticks.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        never = tick => never,
+    }
+}
+
+/// What the operating system reports about a thread.
+#[derive(Clone, Copy)]
+struct ThreadUse {
+    /// True if the thread waits for something else than a CPU or a debugger.
+    is_blocked: bool,
+    cpu_time: Duration,
+}
+
+impl ThreadUse {
+    /// Reads the fields `state`, `utime` and `stime` (see proc_pid_stat(5)).
+    fn read(stat: &File) -> Option<ThreadUse> {
+        let mut bytes = [0; 1024];
+        let length = stat.read_at(&mut bytes, 0).ok()?;
+        let text = String::from_utf8_lossy(&bytes[..length]);
+        let mut fields = text.rsplit_once(") ")?.1.split(' ');
+        let is_blocked = matches!(fields.next()?, "S" | "D");
+        let times = fields.skip(10).take(2).map(|ticks| ticks.parse::<u64>().ok());
+        Some(ThreadUse { is_blocked, cpu_time: Duration::from_millis(CPU_TICK_MS * times.sum::<Option<u64>>()?) })
+    }
+}
+
+/// Blocks until the runtime stands still, and returns the likely cause. Returns `None` once `ticks` is dropped.
+fn find_standstill(
+    ticks: &Weak<AtomicU64>,
+    round: Duration,
+    mut read: impl FnMut() -> Option<ThreadUse>,
+) -> Option<&'static str> {
+    let (mut last_tick, mut blocked_rounds, mut cpu_time_at_tick) = (None, 0, Duration::ZERO);
+    loop {
+        pause(round);
+        let tick = Some(ticks.upgrade()?.load(Ordering::Relaxed));
+        let Some(thread) = read() else { continue };
+        if tick != last_tick {
+            (last_tick, blocked_rounds, cpu_time_at_tick) = (tick, 0, thread.cpu_time);
+        }
+        blocked_rounds += u32::from(thread.is_blocked);
+        if blocked_rounds > ROUNDS_MAX {
+            return Some("is blocked, by a deadlock or by a device that does not respond");
+        }
+        if thread.cpu_time.saturating_sub(cpu_time_at_tick) > round * ROUNDS_MAX {
+            return Some("is in an endless loop");
+        }
+    }
+}
+
+/// Logs why the node ends, and aborts the process. A core dump then has the stacks of all threads.
+fn abort(cause: &str) {
+    let seconds = (ROUND * ROUNDS_MAX).as_secs();
+    let message = format!("this node has done nothing for {seconds} s, and ends itself: its main thread {cause}");
+    // The log may be what blocks the runtime.
+    let _ = spawn(move || tracing::error!("{message}"));
+    pause(ROUND);
+    std::process::abort();
+}
+
+#[allow(clippy::disallowed_methods, reason = "the watchdog must not depend on the runtime that it watches")]
+fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    std::thread::Builder::new().name("watchdog".to_owned()).spawn(work).map(drop)
+}
+
+#[allow(clippy::disallowed_methods, reason = "the watchdog must not depend on the runtime that it watches")]
+fn pause(time: Duration) {
+    std::thread::sleep(time);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::{self, Receiver};
+
+    const SHORT_ROUND: Duration = Duration::from_millis(5);
+
+    /// Runs `work` under a watchdog. `work` can receive the cause of a standstill.
+    async fn watched<T>(work: impl AsyncFnOnce(Receiver<String>) -> T) -> T {
+        let (sender, causes) = mpsc::channel();
+        watch_with(SHORT_ROUND, move |cause| drop(sender.send(cause.to_owned())), work(causes)).await
+    }
+
+    #[tokio::test]
+    async fn a_blocked_runtime_is_noticed() {
+        let cause = watched(async |causes| causes.recv_timeout(Duration::from_secs(20))).await;
+        assert!(cause.unwrap().contains("deadlock"));
+    }
+
+    #[tokio::test]
+    async fn an_endless_loop_is_noticed() {
+        let cause = watched(async |causes| std::iter::repeat_with(|| causes.try_recv()).find_map(Result::ok)).await;
+        assert!(cause.unwrap().contains("loop"));
+    }
+
+    #[tokio::test]
+    async fn an_idle_runtime_is_left_alone() {
+        let idle = async |causes: Receiver<String>| {
+            tokio::time::sleep(SHORT_ROUND * ROUNDS_MAX * 3).await;
+            causes.try_recv()
+        };
+        assert!(watched(idle).await.is_err());
+    }
+
+    #[test]
+    fn a_runtime_that_gets_no_cpu_is_left_alone() {
+        let (mut ticks, mut rounds) = (Some(Arc::default()), 0);
+        let watched = ticks.as_ref().map(Arc::downgrade).unwrap();
+        let starved = || {
+            rounds += 1;
+            ticks.take_if(|_| rounds > 10 * ROUNDS_MAX);
+            Some(ThreadUse { is_blocked: false, cpu_time: Duration::from_secs(7) })
+        };
+        assert_eq!(find_standstill(&watched, Duration::from_micros(1), starved), None);
+    }
+}

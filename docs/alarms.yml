@@ -83,7 +83,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "chunks have no live copy; bring back the nodes that hold them"
+          summary: "chunks have no live, intact copy; dfs-cli fsck --unavailable names the files"
       - alert: DfsRepairStuck
         expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0
         for: 15m
@@ -95,7 +95,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} accepts no chunks: its disk is full or has failed"
+          summary: "{{ $labels.instance }} accepts no chunks: its disk is full, has failed or hangs"
       - alert: DfsDiskNearlyFull
         expr: dfs_disk_free_bytes < 1e9 and on (instance) dfs_node_info{role="metadata"}
         for: 1m

@@ -4,8 +4,11 @@
 //! fetches a backup when the last one is older than the setting `backup_interval_ms`. It keeps the newest ones in the
 //! directory `backups` of the data directory. `dfs-cli meta recover` restores them.
 //!
+//! On a full disk, a backup uses the space that the chunk store holds for it. If that is too little, older backups are removed.
+//!
 //! The first backup after a start of the process is fetched at once.
 
+use crate::engine::chunk_store::ChunkStore;
 use crate::engine::disk::Disk;
 use crate::engine::raft::backup;
 use crate::seat::Seat;
@@ -17,19 +20,18 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
-use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const DIRECTORY: &str = "backups";
 const UNFINISHED: &str = "backups/unfinished.tmp";
 const EXTENSION: &str = ".backup";
-/// Free space that backups leave on the disk. They may use a part of the space that is reserved from chunks.
-const RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// How long to wait for a reply of one metadata node.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
 /// How long one part of a backup may take, including the search for a new leader.
@@ -51,6 +53,7 @@ pub struct BackupHandle {
     /// The reference through which messages reach the actor.
     pub seat: Seat<BackupMessage>,
     taken: Arc<Mutex<Option<TakenBackup>>>,
+    lacks_room: Arc<AtomicBool>,
 }
 
 /// The last backup that this process has stored.
@@ -61,6 +64,7 @@ struct TakenBackup {
     history: History,
     /// The index of the last log entry in the backup.
     last: u64,
+    bytes: u64,
 }
 
 impl BackupHandle {
@@ -73,6 +77,23 @@ impl BackupHandle {
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.taken.lock().map(|taken| taken.at.elapsed())
+    }
+
+    /// Returns the size of the last backup, or zero if this process has not taken one.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.taken.lock().map_or(0, |taken| taken.bytes)
+    }
+
+    /// Returns true if this node should keep backups, and the last one did not fit on its disk.
+    #[must_use]
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room.load(Ordering::Relaxed)
+    }
+
+    /// Sets the result of [`BackupHandle::lacks_room`].
+    pub fn set_lacks_room(&self, lacks_room: bool) {
+        self.lacks_room.store(lacks_room, Ordering::Relaxed);
     }
 
     /// Returns the index of the last log entry in the last backup. Returns `None` if this process has not taken one of this
@@ -96,6 +117,8 @@ pub struct BackupArguments {
     pub seeds: Vec<HostAddress>,
     /// The data directory of this node.
     pub disk: Arc<dyn Disk>,
+    /// Holds space for the next backup.
+    pub store: ChunkStore,
 }
 
 /// Why a backup failed.
@@ -122,7 +145,9 @@ impl BackupArguments {
     /// Fetches a backup, checks it, and removes those that are no longer needed.
     async fn back_up(&self) -> Result<(), BackupError> {
         let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
-        self.on_disk(|disk| {
+        let store = self.store.clone();
+        self.on_disk(move |disk| {
+            make_room(&store, disk, 0)?;
             disk.create_directory(DIRECTORY)?;
             disk.open(UNFINISHED, true)?.set_length(0)
         })
@@ -130,11 +155,9 @@ impl BackupArguments {
         let (mut position, mut offset) = (None, 0);
         loop {
             let page = leader.call(&ReadBackup { position }, |_| PART_WITHIN).await?;
-            let length = page.bytes.len() as u64;
+            let (store, length) = (self.store.clone(), page.bytes.len() as u64);
             self.on_disk(move |disk| {
-                if disk.space()?.available_bytes < RESERVE_BYTES {
-                    return Err(io::ErrorKind::StorageFull.into());
-                }
+                make_room(&store, disk, length)?;
                 disk.open(UNFINISHED, false)?.write_at(offset, &[IoSlice::new(&page.bytes)])
             })
             .await?;
@@ -151,14 +174,12 @@ impl BackupArguments {
                 let last = backup::verify(disk.open(UNFINISHED, false)?)?.last;
                 // Later histories have higher numbers.
                 disk.rename(UNFINISHED, &format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number()))?;
-                for old in obsolete(disk.list(DIRECTORY)?) {
-                    disk.remove(&format!("{DIRECTORY}/{old}"))?;
-                }
+                remove_obsolete(disk, BACKUPS_KEPT)?;
                 disk.sync_directory(DIRECTORY)?;
                 Ok(last)
             })
             .await?;
-        *self.handle.taken.lock() = Some(TakenBackup { at: Instant::now(), history, last });
+        *self.handle.taken.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
         Ok(())
     }
 
@@ -176,15 +197,27 @@ impl BackupArguments {
     }
 }
 
-/// Returns the names of the backups to remove: all but the newest ones, and the last one from before each recovery of
+/// Makes room for the next `bytes` of a backup. If necessary, only the newest backup stays.
+fn make_room(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+    store.make_room_for_backup(bytes).or_else(|error| {
+        remove_obsolete(disk, 1).map_err(|_| error)?;
+        store.make_room_for_backup(bytes)
+    })
+}
+
+fn remove_obsolete(disk: &dyn Disk, kept: usize) -> io::Result<()> {
+    obsolete(disk.list(DIRECTORY)?, kept).iter().try_for_each(|old| disk.remove(&format!("{DIRECTORY}/{old}")))
+}
+
+/// Returns the names of the backups to remove: all but the `kept` newest ones, and the last one from before each recovery of
 /// the metadata. Such a backup may contain files that the recovery has lost.
-fn obsolete(mut names: Vec<String>) -> Vec<String> {
+fn obsolete(mut names: Vec<String>, kept: usize) -> Vec<String> {
     names.retain(|name| name.ends_with(EXTENSION));
     names.sort_unstable();
     let history = |name: &str| name.split('-').next().map(str::to_owned);
     let is_last_of_history =
         |(index, name): (usize, &String)| names.get(index + 1).is_none_or(|next| history(next) != history(name));
-    let older = names.len().saturating_sub(BACKUPS_KEPT);
+    let older = names.len().saturating_sub(kept);
     names
         .iter()
         .enumerate()
@@ -223,6 +256,12 @@ impl Actor for BackupActor {
                     let arguments = state.arguments.clone();
                     let work = async move {
                         let outcome = arguments.back_up().await;
+                        let is_full = |error: &io::Error| {
+                            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                        };
+                        arguments
+                            .handle
+                            .set_lacks_room(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
                         if outcome.is_err() {
                             // If this fails, the next attempt overwrites the file.
                             let _ = arguments.on_disk(|disk| disk.remove(UNFINISHED)).await;
@@ -254,6 +293,7 @@ mod tests {
 
     #[test]
     fn the_newest_backups_and_the_last_ones_before_recoveries_are_kept() {
+        let obsolete = |names| obsolete(names, BACKUPS_KEPT);
         let names = |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
         assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
         assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));

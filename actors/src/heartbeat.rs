@@ -269,7 +269,7 @@ impl HeartbeatArguments {
             position: position.get(),
             address: self.address,
             location: self.location.clone(),
-            load: store.load(),
+            load: StorageLoad { is_unchecked: store.cluster().is_some(), ..store.load() },
         };
         let known = request.cluster;
         let registered = leader.call(&request, |_| CALL_WITHIN).await?;
@@ -291,6 +291,12 @@ impl HeartbeatArguments {
             self.scrub.take_inventory();
         }
         if !self.ready.swap(true, Ordering::Relaxed) {
+            if known.is_none() {
+                // The metadata counts no copies in a new store.
+                self.scrub.set_checked();
+            } else if store.may_have_lost_chunks() {
+                self.scrub.take_inventory();
+            }
             let Registered { cluster, incarnation, .. } = registered;
             tracing::info!(cluster = %cluster.id, %incarnation, "registered with the cluster");
         }
@@ -325,6 +331,9 @@ impl HeartbeatArguments {
             backup_age_ms,
             unknown_chunks,
             unknown_bytes,
+            backup_bytes: self.backups.bytes(),
+            lacks_room_for_backup: self.backups.lacks_room(),
+            is_unchecked: !self.scrub.is_checked(),
             ..store.load()
         };
         let Registered { cluster, incarnation, .. } = *registered;
@@ -358,8 +367,10 @@ impl HeartbeatArguments {
         leader.set_members(reply.members);
         self.node.time.advance(reply.cluster_time);
         self.node.reports.acknowledge(reply.reports_taken);
-        if let Some(age) = reply.backup_age_max_ms {
-            self.backups.wanted(Duration::from_millis(age));
+        self.node.store.hold_space_for_backup(reply.backup_bytes);
+        match reply.backup_age_max_ms {
+            Some(age) => self.backups.wanted(Duration::from_millis(age)),
+            None => self.backups.set_lacks_room(false),
         }
         for order in reply.orders {
             if order.mark < *newest_order {

@@ -6,7 +6,7 @@
 use dfs_core::wire::{RequestTable, Service};
 use dfs_transport::exchange::{ExchangeOutcome, Probe, Traffic};
 use dfs_transport::gauge::Gauge;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

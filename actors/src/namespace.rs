@@ -24,7 +24,7 @@ pub use small_file::IdPool;
 use crate::engine::raft::RaftHandle;
 use crate::event_log::EventLog;
 use crate::listener::{AdmittedRequest, Route};
-use crate::node_watcher::WatcherHandle;
+use crate::node_watcher::{FreedSpace, WatcherHandle};
 use crate::repair_scheduler::RepairHandle;
 use crate::seat::Seat;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
@@ -87,6 +87,8 @@ pub struct NamespaceArguments {
     pub watcher: WatcherHandle,
     /// Knows how far the repair of missing copies has progressed.
     pub repair: RepairHandle,
+    /// Knows what the freeing of space waits for.
+    pub freed: FreedSpace,
     /// The source of random numbers for the choice of storage nodes.
     pub entropy: Entropy,
     /// Ids of file versions for small files.

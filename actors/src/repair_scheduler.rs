@@ -29,8 +29,8 @@ use dfs_core::repair::{
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
 use dfs_core::wire::metadata::Health;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::{OwnedTask, Scope};
-use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use round::{FoundGroups, RepairRound};
 use std::collections::BTreeSet;

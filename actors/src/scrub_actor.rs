@@ -18,11 +18,11 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::InventoryRecord;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::OwnedTask;
-use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -61,6 +61,8 @@ pub struct ScrubHandle {
     period_ms: Arc<AtomicU64>,
     /// The copies that the leader has last named as surplus.
     surplus: watch::Sender<Vec<InventoryRecord>>,
+    /// True once the chunks were compared with the metadata since the start of the node.
+    is_checked: Arc<AtomicBool>,
     /// Asks for an early inventory.
     hurry: Arc<Notify>,
 }
@@ -73,6 +75,7 @@ impl Default for ScrubHandle {
             unknown: Arc::default(),
             discarded_before: Arc::default(),
             period_ms,
+            is_checked: Arc::default(),
             hurry: Arc::default(),
             surplus: watch::Sender::default(),
         }
@@ -101,6 +104,17 @@ impl ScrubHandle {
     #[must_use]
     pub fn unknown_chunks(&self) -> UnknownChunks {
         *self.unknown.lock()
+    }
+
+    /// Returns true if the node has reported all chunks that were missing at its start.
+    #[must_use]
+    pub fn is_checked(&self) -> bool {
+        self.is_checked.load(Ordering::Relaxed)
+    }
+
+    /// Records that the node has reported all chunks that were missing at its start.
+    pub fn set_checked(&self) {
+        self.is_checked.store(true, Ordering::Relaxed);
     }
 
     /// Begins an inventory if an operator has given up the chunks of other histories since the last call.

@@ -5,7 +5,7 @@
 //! not overload a cluster that is slow as a whole.
 
 use dfs_core::limit::{EXTRA_READS_BURST, EXTRA_READS_PERMILLE, READ_STILL_MAX_MS, READ_STILL_MIN_MS};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 

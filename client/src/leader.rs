@@ -12,7 +12,7 @@ use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 

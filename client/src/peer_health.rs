@@ -8,7 +8,7 @@ use crate::hedging::ReadTiming;
 use dfs_core::id::NodeId;
 use dfs_core::limit::EXCLUDED_NODES_MAX;
 use dfs_core::slowness::{PeerLatencies, is_slow};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -19,10 +19,10 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::{Extent, FileInfo, GroupHolder, GroupLocations, GroupPage};
 use dfs_transport::exchange::CallError;
+use dfs_transport::lock::Mutex;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodes::CheckingNodes;
-use parking_lot::Mutex;
 use report::{CheckedGroup, CheckedHolder};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -215,7 +215,8 @@ impl<'a> Run<'a> {
     ) -> CheckedHolder {
         let mut checked = CheckedHolder { node: holder.node, states: Vec::new() };
         let access = page.addresses.iter().zip(&page.tokens).find(|(address, _)| address.node == holder.node);
-        let held = holder.held.slots().filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)));
+        let held =
+            holder.worth_trying().slots().filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)));
         let held: Vec<_> = held.collect();
         let chunk_bytes = content.chunk_size.bytes();
         for held in held.chunks((COPY_CHECK_BYTES_MAX / chunk_bytes).max(1) as usize) {

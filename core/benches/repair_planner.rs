@@ -45,7 +45,7 @@ fn nodes() -> KnownNodes {
 
 /// Returns a full group with a copy of each chunk on the dead node, and two on others.
 fn group(file: u64) -> GroupFacts {
-    let on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false };
+    let on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
     let other = 2 + file % (NODES - 2);
     let chunk = |index| ChunkFacts {
         chunk: ChunkId { blob: BlobId { file: FileId(file), random: 1 }, index: ChunkIndex(index) },

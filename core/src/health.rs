@@ -5,13 +5,13 @@
 //! operator: what it has not checked yet is a problem too.
 
 use crate::id::{NodeId, NodeName};
-use crate::limit::REPLICATION_MAX;
+use crate::limit::{REPLICATION_MAX, TROUBLED_NODES_MAX};
 use crate::placement::{self, PlacementCandidate};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::unit::{ByteCount, count};
-use crate::wire::metadata::{ClusterSummary, Health, NodeMode, UnhealthyNode};
+use crate::wire::metadata::{ClusterSummary, Health, NodeMode, StorageLoad, UnhealthyNode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -54,6 +54,10 @@ pub enum Problem {
     CopiesUnchecked,
     /// This many chunks have no usable copy.
     ChunksUnavailable(u64),
+    /// The disks of these storage nodes do not respond.
+    StorageDisksHang(Vec<NodeId>),
+    /// These storage nodes should keep backups of the metadata, but have no room for the next one.
+    NoRoomForBackup(Vec<NodeId>),
     /// This many chunks have too few copies.
     ChunksUnderReplicated(u64),
     /// This many metadata nodes do not respond or have no vote.
@@ -71,6 +75,16 @@ pub enum Problem {
 }
 
 impl Problem {
+    /// Returns the problems that live storage nodes report about their disks. Each names at most [`TROUBLED_NODES_MAX`] nodes.
+    pub fn of_disks(loads: impl Iterator<Item = (NodeId, StorageLoad)> + Clone) -> impl Iterator<Item = Problem> {
+        let found = |is: fn(&StorageLoad) -> bool, problem: fn(Vec<NodeId>) -> Problem| {
+            let nodes = loads.clone().filter(|(_, load)| is(load)).map(|(node, _)| node);
+            Some(nodes.take(TROUBLED_NODES_MAX).collect::<Vec<_>>()).filter(|nodes| !nodes.is_empty()).map(problem)
+        };
+        let hanging = found(|load| load.disk_hangs, Problem::StorageDisksHang);
+        hanging.into_iter().chain(found(|load| load.lacks_room_for_backup, Problem::NoRoomForBackup))
+    }
+
     /// Returns the name of this kind of problem in JSON and in metrics.
     #[must_use]
     pub fn kind(&self) -> &'static str {
@@ -90,6 +104,8 @@ impl Problem {
             Problem::UnknownChunks(_) => ("unknown_chunks", Severity::Notice),
             Problem::CopiesUnchecked => ("copies_unchecked", Severity::Unknown),
             Problem::ChunksUnavailable(_) => ("chunks_unavailable", Severity::Critical),
+            Problem::StorageDisksHang(_) => ("storage_disks_hang", Severity::Warning),
+            Problem::NoRoomForBackup(_) => ("no_room_for_backup", Severity::Warning),
             Problem::ChunksUnderReplicated(_) => ("chunks_under_replicated", Severity::Warning),
             Problem::MetadataNodesDegraded(_) => ("metadata_nodes_degraded", Severity::Warning),
             Problem::MetadataNodesDiverged(_) => ("metadata_nodes_diverged", Severity::Critical),
@@ -125,6 +141,16 @@ impl fmt::Display for Problem {
             Problem::ChunksUnavailable(chunks) => {
                 let chunks = count(*chunks, "chunk", "chunks");
                 write!(f, "{chunks} cannot be read; `dfs-cli fsck --unavailable` names the files")
+            }
+            Problem::StorageDisksHang(nodes) => {
+                write!(f, "the disk of {} does not respond; check it, or drain the node", storage_names(nodes))
+            }
+            Problem::NoRoomForBackup(nodes) => {
+                let nodes = storage_names(nodes);
+                write!(
+                    f,
+                    "a backup of the metadata does not fit on {nodes}, and freeing space needs one; make room there"
+                )
             }
             Problem::ChunksUnderReplicated(chunks) => {
                 write!(f, "{} too few copies", count(*chunks, "chunk has", "chunks have"))
@@ -171,6 +197,10 @@ pub fn write_problems(
         is_lowered.then_some(Problem::WriteDomainsLowered(settings.write_domains_max)),
     ];
     problems.into_iter().flatten()
+}
+
+fn storage_names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(|node| NodeName::storage(*node).to_string()).collect::<Vec<_>>().join(", ")
 }
 
 impl ClusterSummary {

@@ -81,6 +81,8 @@ pub const REPORTS_PER_HEARTBEAT_MAX: usize = 1024;
 /// Maximum number of reports about copies of chunks that a storage node keeps until the metadata leader has accepted
 /// them. Further reports are dropped.
 pub const REPORTS_WAITING_MAX: usize = 65_536;
+/// Time for which the disk of a storage node can finish no work before the node refuses chunks, in milliseconds.
+pub const DISK_HANGS_AFTER_MS: u64 = 20_000;
 /// Maximum number of storage nodes that a client can exclude when it requests nodes for a group of chunks.
 pub const EXCLUDED_NODES_MAX: usize = 64;
 /// Number of storage nodes that keep backups of the metadata.

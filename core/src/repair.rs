@@ -165,10 +165,21 @@ pub struct ChunkFacts {
 pub struct CopyFacts {
     /// The storage node that has the copy.
     pub node: NodeId,
-    /// True if the node still has the data directory to which the copy was written.
+    /// True if the node still has the data directory to which the copy was written, and the copy is not bad.
     pub counts: bool,
     /// True if the node has read the copy back and checked it since the node's process started.
     pub verified: bool,
+    /// Present if this is the last copy of the chunk, and its node has reported it as damaged or missing.
+    pub bad: Option<BadCopy>,
+}
+
+/// What is known about a last copy that was reported as damaged or missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BadCopy {
+    /// Repair has not checked the copy since the report, or since its node started. It may be readable by now.
+    Unchecked,
+    /// The copy has failed such a check.
+    Checked,
 }
 
 impl CopyFacts {

@@ -258,8 +258,9 @@ fn chunks(text: &mut MetricsText, node: &StorageNode) {
     text.gauge("dfs_store_available_bytes", "Free bytes for chunks.", load.available_bytes);
     text.gauge("dfs_store_chunk_bytes", "Bytes of stored chunks.", load.chunk_bytes);
     text.gauge("dfs_store_chunks", "Stored chunks.", load.chunk_count);
-    let help = "1 if the store accepts no chunks because its disk is full or failed.";
+    let help = "1 if the store accepts no chunks because its disk is full, has failed or hangs.";
     text.gauge("dfs_store_refuses_chunks", help, u8::from(load.refuses_chunks));
+    text.gauge("dfs_store_disk_hangs", "1 while the disk does not respond.", u8::from(load.disk_hangs));
     let checks = node.store.checks();
     let help = "Chunks that were read completely and were intact: by scrubbing, repair and `verify`.";
     text.labelled(COUNTER, "dfs_chunks_checked_total", help, "", [("", checks.intact)]);

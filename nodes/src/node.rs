@@ -17,7 +17,7 @@ use dfs_actors::heartbeat::{HeartbeatArguments, HeartbeatHandle};
 use dfs_actors::listener::Gate;
 use dfs_actors::meter::Meter;
 use dfs_actors::namespace::{IdPool, NamespaceArguments};
-use dfs_actors::node_watcher::WatcherHandle;
+use dfs_actors::node_watcher::{FreedSpace, WatcherHandle};
 use dfs_actors::repair_scheduler::RepairHandle;
 use dfs_actors::replicator::ReplicatorHandle;
 use dfs_actors::scrub_actor::ScrubHandle;
@@ -204,6 +204,7 @@ impl Opening<'_> {
             endpoint: endpoint.clone(),
             watcher: WatcherHandle::default(),
             repair: RepairHandle::default(),
+            freed: FreedSpace::default(),
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
             events: EventLog::new(world.wall_clock.clone()),
@@ -248,6 +249,7 @@ impl Opening<'_> {
             endpoint: endpoint.clone(),
             seeds: seeds.clone(),
             disk: backup_disk,
+            store: node.store.clone(),
         };
         if location.host.is_empty() {
             location.host = address.ip().to_string();
@@ -275,6 +277,7 @@ impl Opening<'_> {
 /// index, which the chunk store then rebuilds from the stored chunks.
 fn open_chunk_index(stores: &dyn KeyValueStores, disk: &dyn Disk) -> Result<Arc<dyn KeyValue>, KeyValueError> {
     const NAME: &str = "chunks";
+    chunk_store::release_for_index(disk)?;
     // A damaged part may have shown only when it was read.
     if chunk_store::is_index_damaged(disk)? {
         tracing::error!("the index of the chunk store was damaged; it is set aside and built again");

@@ -8,7 +8,7 @@ use dfs_actors::heartbeat::{HeartbeatActor, HeartbeatArguments};
 use dfs_actors::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
 use dfs_actors::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
 use dfs_actors::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
-use dfs_actors::node_watcher::{self, BackupNodes, FreedSpace, NodeWatcher, WatcherArguments};
+use dfs_actors::node_watcher::{self, BackupNodes, NodeWatcher, WatcherArguments};
 use dfs_actors::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::replicator::ReplicatorActor;
@@ -55,7 +55,7 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
         raft,
         repair,
         backups: BackupNodes::default(),
-        freed: FreedSpace::default(),
+        freed: namespace.freed.clone(),
         events,
         entropy,
     };

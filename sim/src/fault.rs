@@ -26,10 +26,12 @@ pub enum FaultKind {
     SlowSync,
     HungSync,
     FullDisk,
+    FilledDisk,
     FailingSync,
     FailingReads,
     ShortReads,
     Rot,
+    LostSegment,
     ClockJump,
     NewAddress,
     OlderDisk,
@@ -61,10 +63,12 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
         "full-disk",
         "The disk of a storage node has no free space, or that of a metadata node is nearly full.",
     ),
+    (FaultKind::FilledDisk, "filled-disk", "Another program takes all free space on the disk of a storage node."),
     (FaultKind::FailingSync, "failing-sync", "The disk of a node reports errors instead of syncing data."),
     (FaultKind::FailingReads, "failing-reads", "Some reads of a node's disk fail."),
     (FaultKind::ShortReads, "short-reads", "Some reads of a node's disk return too few bytes."),
     (FaultKind::Rot, "rot", "Bits of chunks flip on a storage node's disk."),
+    (FaultKind::LostSegment, "lost-segment", "A storage node loses its power, and a segment file or the end of one."),
     (FaultKind::ClockJump, "clock-jump", "The wall clock of a node jumps by up to six hours, forward or back."),
     (FaultKind::NewAddress, "new-address", "A metadata node is stopped, and returns at another address."),
     (FaultKind::OlderDisk, "older-disk", "A storage node returns with an old state of its disk."),
@@ -95,6 +99,7 @@ impl FaultKind {
             FaultKind::Crash
                 | FaultKind::PowerCut
                 | FaultKind::Stop
+                | FaultKind::LostSegment
                 | FaultKind::NewAddress
                 | FaultKind::OlderDisk
                 | FaultKind::EmptyDisk
@@ -120,7 +125,14 @@ impl FaultKind {
     /// True if this kind of fault destroys data permanently. The system tolerates that on W − 1 of the nodes that store
     /// a chunk, where W is the write quorum, and on a minority of the metadata nodes.
     pub fn destroys_data(self) -> bool {
-        matches!(self, FaultKind::Rot | FaultKind::OlderDisk | FaultKind::EmptyDisk | FaultKind::BadSector)
+        matches!(
+            self,
+            FaultKind::Rot
+                | FaultKind::LostSegment
+                | FaultKind::OlderDisk
+                | FaultKind::EmptyDisk
+                | FaultKind::BadSector
+        )
     }
 }
 

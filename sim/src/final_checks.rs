@@ -11,7 +11,7 @@ use crate::linearizability;
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
-use crate::test_cluster::{ACTORS_STAY, NODES_STAY, RECOVERS, STOPS, TestCluster};
+use crate::test_cluster::{ACTORS_STAY, NODES_STAY, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster};
 use crate::verdict::{Failure, Verdict};
 use dfs_client::ClientError;
 use dfs_core::id::{ChunkId, GroupIndex};
@@ -43,6 +43,7 @@ pub const PROMISES: &[(&str, &str)] = &[
     (LATE_RETRIES_CHANGE_NOTHING, "A request is not executed again, however late its client retries."),
     (MOVES_END, "Rebalancing stops, and then all copies are spread over the failure domains."),
     (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
+    (STATUS_IS_HONEST, "`status` is not healthy if all copies of a chunk are known to be bad, or a Raft log is stuck."),
     (NODES_STAY, "A node ends by itself only if its disk or its store has failed."),
     (ACTORS_STAY, "An actor fails only because of a fault."),
     (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have ended."),

@@ -194,6 +194,11 @@ pub struct Inspector {
 }
 
 impl Inspector {
+    /// Returns the result of the last inspection.
+    pub fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
     /// Reads the data of all nodes of a cluster.
     pub fn inspect(&mut self, nodes: &[InspectedNode], depth: InspectionDepth) -> Result<&ClusterView, Failure> {
         if depth == InspectionDepth::Everything {

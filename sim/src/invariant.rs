@@ -115,6 +115,11 @@ impl Invariants {
         Invariants { inspector: Inspector::default(), rules: rules() }
     }
 
+    /// Returns the data that the last check has read.
+    pub fn view(&self) -> &ClusterView {
+        self.inspector.view()
+    }
+
     /// Returns the name and the statement of each invariant.
     pub fn list() -> Vec<(&'static str, &'static str)> {
         rules().into_iter().map(|rule| (rule.name, rule.statement)).collect()

@@ -290,6 +290,7 @@ async fn inject_faults(
         while began.elapsed() < at {
             sleep_until((began + at).min(Instant::now() + CHECK_INTERVAL)).await;
             cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
+            cluster.defects().check_status(judge.user.client()).await?;
         }
         if begins { cluster.inject(fault).await? } else { cluster.undo(fault).await? }
     }

@@ -6,6 +6,7 @@
 mod copies;
 mod fault;
 mod history;
+mod losses;
 mod metadata;
 mod nodes;
 mod operation;
@@ -118,6 +119,8 @@ impl<'s> Stage<'s> {
                 return Err(Failure::liveness(STEPS_SUCCEED, format!("took {took:?}, not {limit:?}")).into());
             }
             self.cluster().check_invariants(&shared.oracle, InspectionDepth::Changes)?;
+            let defects = self.cluster().defects();
+            defects.check_status(self.observer()).await?;
             Ok::<_, AnyError>(value)
         };
         match checked.await {

@@ -23,6 +23,7 @@ mod retirements;
 mod settings;
 pub mod space;
 mod stopping;
+mod stores;
 mod uploads;
 
 use crate::checked_user::{CheckedUser, SharedRecords};
@@ -99,6 +100,7 @@ impl Story {
             health::all(),
             settings::all(),
             disks::all(),
+            stores::all(),
             space::all(),
             operators::all(),
             retirements::all(),

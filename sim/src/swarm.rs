@@ -164,7 +164,7 @@ impl RunPlan {
             kind if kind.destroys_data() => self.victim,
             FaultKind::SlowSync => self.metadata_node(random),
             FaultKind::NewAddress => self.metadata_victim.unwrap_or(self.victim),
-            FaultKind::FailingReads => self.storage_node(random),
+            FaultKind::FailingReads | FaultKind::FilledDisk => self.storage_node(random),
             _ => self.node(random),
         };
         let mut other = self.node(random);

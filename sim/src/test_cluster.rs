@@ -3,12 +3,16 @@
 //! A failure is excused if an injected fault explains it: for example, a node may end because its disk failed. Any
 //! other failure ends the run.
 
+mod damage;
+mod honest_status;
 mod recovery;
 
+pub use honest_status::{KnownDefects, STATUS_IS_HONEST};
+
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
-use crate::disk::{CAPACITY_BYTES_DEFAULT, Crash, SimDisk};
+use crate::disk::{CAPACITY_BYTES_DEFAULT, Crash};
 use crate::fault::{Fault, FaultKind};
-use crate::inspect::{InspectedNode, InspectionDepth, payload_place, whole_records};
+use crate::inspect::{InspectedNode, InspectionDepth, whole_records};
 use crate::invariant::destroyed_copies::DestroyedCopies;
 use crate::invariant::{GroundTruth, Invariants, NodeLoad};
 use crate::network::{Link, SimNetwork};
@@ -20,9 +24,8 @@ use crate::trace::Trace;
 use crate::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::world::{Machine, MachineSnapshot, SimWorld};
 use dfs_actors::engine::chunk_store::inspect::owner;
-use dfs_core::id::{ChunkIndex, FileId, Role};
+use dfs_core::id::Role;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -75,6 +78,9 @@ pub struct TestCluster {
     invariants: Invariants,
     /// Chunk copies that faults have destroyed.
     losses: DestroyedCopies,
+    /// The bits that [`TestCluster::flip_bit`] has flipped: node, path and offset.
+    flipped: Vec<(NodeName, String, u64)>,
+    defects: KnownDefects,
 }
 
 impl TestCluster {
@@ -93,6 +99,8 @@ impl TestCluster {
             users: users.iter().map(User::address).collect(),
             invariants: Invariants::new(),
             losses: DestroyedCopies::default(),
+            flipped: Vec::new(),
+            defects: KnownDefects::default(),
         }
     }
 
@@ -108,7 +116,8 @@ impl TestCluster {
         let running = self.cluster.members().filter(|member| member.runs());
         let loads: Vec<NodeLoad> = running.map(|member| load(member, peers)).collect();
         let truth = GroundTruth { acknowledged: &acknowledged, destroyed: &self.losses, loads: &loads };
-        Ok(self.invariants.check(&sites, depth, truth, &self.tally)?)
+        self.invariants.check(&sites, depth, truth, &self.tally)?;
+        self.find_defects()
     }
 
     /// Describes each stored chunk that no file uses.
@@ -163,6 +172,8 @@ impl TestCluster {
                 self.machine(node)?.disk().leave_free(NEARLY_FULL_BYTES)
             }
             FaultKind::FullDisk => self.machine(node)?.disk().set_capacity(0),
+            FaultKind::FilledDisk => self.machine(node)?.disk().leave_free(0),
+            FaultKind::LostSegment => self.lose_random_segment(node)?,
             FaultKind::FailingSync => {
                 self.excused.insert(node);
                 let count = u32::try_from(self.random.within(1..=3))?;
@@ -246,7 +257,7 @@ impl TestCluster {
                 machine.disk().hang_syncs(self.has_fault(FaultKind::HungSync, node));
                 self.start(node).await?;
             }
-            FaultKind::FullDisk => {
+            FaultKind::FullDisk | FaultKind::FilledDisk => {
                 machine.disk().set_capacity(CAPACITY_BYTES_DEFAULT);
                 self.start(node).await?;
             }
@@ -313,42 +324,6 @@ impl TestCluster {
     /// Allows a node to stop by itself until it is started again.
     pub fn excuse(&mut self, node: NodeName) {
         self.excused.insert(node);
-    }
-
-    /// Flips a bit in a node's copy of a chunk.
-    ///
-    /// # Errors
-    /// The node has no copy of the chunk.
-    pub fn flip_bit(&mut self, node: NodeName, file: FileId, index: ChunkIndex) -> Verdict {
-        self.damage(FaultKind::Rot, node, file, index, |disk, path, offset| disk.flip_bit(path, offset, 3))
-    }
-
-    /// Makes a part of a node's copy of a chunk unreadable.
-    ///
-    /// # Errors
-    /// The node has no copy of the chunk.
-    pub fn break_sector(&mut self, node: NodeName, file: FileId, index: ChunkIndex) -> Verdict {
-        self.damage(FaultKind::BadSector, node, file, index, SimDisk::break_page)
-    }
-
-    /// Damages a node's copy of a chunk. `damage` receives the disk, a path, and an offset in the payload.
-    fn damage(
-        &mut self,
-        kind: FaultKind,
-        node: NodeName,
-        file: FileId,
-        index: ChunkIndex,
-        damage: impl Fn(&SimDisk, &str, u64) -> io::Result<()>,
-    ) -> Verdict {
-        let disk = self.machine(node)?.disk().clone();
-        let before = whole_records(&disk.durable())?;
-        let (path, offset) =
-            payload_place(&disk, file, index)?.ok_or_else(|| format!("{node} has no copy of chunk {file}:{index}"))?;
-        damage(&disk, &path, offset)?;
-        self.tally.fault(kind.name());
-        self.trace.record(kind.name(), format_args!("{node} chunk {file}:{index} at {path} byte {offset}"));
-        self.losses.record(node.id, &before, &whole_records(&*disk.durable_copy().mount())?);
-        Ok(())
     }
 
     /// Stops all nodes and users, as [`Cluster::shut_down`] does.
@@ -447,7 +422,7 @@ impl TestCluster {
             FaultKind::HungSync | FaultKind::FailingSync | FaultKind::FailingReads => fault.node == node,
             kind => kind.stops_node() && fault.node == node,
         };
-        let full = self.has_fault(FaultKind::FullDisk, node);
+        let full = self.has_fault(FaultKind::FullDisk, node) || self.has_fault(FaultKind::FilledDisk, node);
         // A storage node cannot create its store on a full disk.
         let storeless = node.role == Role::Storage && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
         if self.faults.iter().any(keeps_down) || (full && storeless) {

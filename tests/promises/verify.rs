@@ -5,6 +5,7 @@ use crate::failures::flip_bits;
 use crate::metrics::{metrics, value};
 use crate::repair::{copies, health};
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
 /// How long repair may take. It avoids the node of a damaged copy for a minute.
@@ -26,6 +27,13 @@ fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
 #[test]
 fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     let cluster = Cluster::start(1, 5);
+    // A node that returns with this older index does not notice at its start that chunks are missing.
+    for node in 1..=5 {
+        let data = cluster.data(&format!("storage-{node}"));
+        assert!(
+            Command::new("cp").args(["-a", "stores", "older-stores"]).current_dir(data).status().unwrap().success()
+        );
+    }
     let content = bytes(300_000, 87);
     cluster.put("d/a", &content);
     cluster.put("d/b", &bytes(5_000, 88));
@@ -47,6 +55,7 @@ fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     for lost in ["segments", "stores"] {
         std::fs::remove_dir_all(cluster.data(&node).join(lost)).unwrap();
     }
+    std::fs::rename(cluster.data(&node).join("older-stores"), cluster.data(&node).join("stores")).unwrap();
     cluster.launcher(&["restart", &node]).succeeds();
     wait_until("the emptied node is alive", || health(&cluster, emptied) == "alive");
 

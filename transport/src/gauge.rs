@@ -1,24 +1,36 @@
 //! Gauges: counters of things that exist at the moment, such as open connections.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Counts things that exist at the moment, such as open connections. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct Gauge(Arc<AtomicUsize>);
+pub struct Gauge(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    present: AtomicUsize,
+    ended: AtomicU64,
+}
 
 impl Gauge {
     /// Increases the count by one until the returned guard is dropped.
     #[must_use]
     pub fn enter(&self) -> GaugeGuard {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.present.fetch_add(1, Ordering::Relaxed);
         GaugeGuard(self.clone())
     }
 
     /// Returns the current count, which is the number of guards that exist.
     #[must_use]
     pub fn value(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.0.present.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of guards that were dropped.
+    #[must_use]
+    pub fn ended(&self) -> u64 {
+        self.0.ended.load(Ordering::Relaxed)
     }
 }
 
@@ -28,6 +40,7 @@ pub struct GaugeGuard(Gauge);
 
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.0.present.fetch_sub(1, Ordering::Relaxed);
+        self.0.0.ended.fetch_add(1, Ordering::Relaxed);
     }
 }

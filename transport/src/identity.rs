@@ -5,10 +5,10 @@
 //!
 //! Certificates contain no DNS names or addresses, so a node keeps its identity when its address changes.
 
+use crate::lock::Mutex;
 use crate::tls;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::time::WallTime;
-use parking_lot::Mutex;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -9,6 +9,7 @@
 use crate::address::HostAddress;
 use crate::endpoint::Endpoint;
 use crate::exchange::CallError;
+use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Destination, UnreachableReason};
 use dfs_core::id::Role;
 use dfs_core::leader::{LeaderSearch, MetadataNode};
@@ -16,7 +17,6 @@ use dfs_core::limit::{LEADER_BACKOFF, METADATA_ATTEMPT_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ForwardRequest, Leadership, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

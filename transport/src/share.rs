@@ -8,7 +8,7 @@
 //! each client that holds a permit.
 
 use crate::identity::PeerIdentity;
-use parking_lot::Mutex;
+use crate::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;

@@ -3,8 +3,8 @@
 //! Waking a thread or sending a packet costs more than a small request does. A batch pays for it once, and its results arrive
 //! together, so the next step is a batch too.
 
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
-use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -18,7 +18,7 @@
 //!
 //! **Failures.** A write that fails for lack of space affects only the records in it. After an IO error of a write, or a
 //! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must end. When
-//! the disk is full, the store refuses new chunks and loses nothing.
+//! the disk is full, the store refuses new chunks and loses nothing. It also refuses them while the disk does not respond.
 //!
 //! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
 //! wait for the writes lane. Callers limit the number of writers and readers.
@@ -33,9 +33,11 @@ pub mod conformance;
 mod damaged;
 mod deletion;
 mod flush;
+mod hang;
 mod identity;
 mod index;
 pub mod inspect;
+mod lost;
 mod maintenance;
 mod newest;
 mod reader;
@@ -45,6 +47,7 @@ mod scan;
 mod segment;
 mod shared;
 mod space;
+mod spare;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -58,6 +61,7 @@ pub use maintenance::{CheckCounts, StoredChunk};
 pub use reader::ChunkReader;
 pub use record::{Position, RecordKey};
 pub use segment::DIRECTORY;
+pub use spare::release_for_index;
 pub use writer::ChunkWriter;
 
 use crate::engine::disk::Disk;
@@ -122,6 +126,9 @@ pub enum StoreError {
     /// The disk has failed, and the chunk store accepts no more work until the node restarts.
     #[error("the disk has failed; the node must restart")]
     Failed,
+    /// The disk does not respond. A record that was being written may still become durable.
+    #[error("the disk does not respond")]
+    Hangs,
     /// The chunk store was closed, or the node is stopping.
     #[error("the store is stopping")]
     Stopping,
@@ -178,6 +185,7 @@ impl From<StoreError> for Refusal {
             StoreError::WrongCluster => Refusal::WrongCluster,
             StoreError::WriteFailed(_)
             | StoreError::Failed
+            | StoreError::Hangs
             | StoreError::Locked
             | StoreError::IdentityLost
             | StoreError::IdentityUnreadable
@@ -236,7 +244,7 @@ pub enum BeginWrite {
 #[derive(Clone)]
 pub struct ChunkStore {
     shared: Arc<SharedStore>,
-    _tasks: Arc<[OwnedTask<()>; 2]>,
+    _tasks: Arc<[OwnedTask<()>; 3]>,
 }
 
 impl ChunkStore {
@@ -262,17 +270,21 @@ impl ChunkStore {
         let shared = scope_blocking(scope, work).await?;
         let housekeeping = scope.spawn(keep_house(Arc::downgrade(&shared))).owned();
         let compacting = scope.spawn(compaction::compact(Arc::downgrade(&shared))).owned();
-        Ok(ChunkStore { shared, _tasks: Arc::new([housekeeping, compacting]) })
+        let watching = scope.spawn(hang::watch(Arc::downgrade(&shared))).owned();
+        Ok(ChunkStore { shared, _tasks: Arc::new([housekeeping, compacting, watching]) })
     }
 
     /// Starts to write a chunk of `length` bytes, unless the chunk is already stored. `epoch` is the current epoch of
     /// the chunk's group; each new assignment of storage nodes starts an epoch.
     ///
     /// # Errors
-    /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::WrongLength`] if a chunk cannot have this
-    /// length.
+    /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`], [`StoreError::WrongLength`] if a chunk
+    /// cannot have this length.
     pub async fn begin_write(&self, chunk: ChunkId, epoch: Epoch, length: u32) -> Result<BeginWrite, StoreError> {
         self.shared.check()?;
+        if self.shared.is_hanging() {
+            return Err(StoreError::Hangs);
+        }
         if !(1..=CHUNK_BYTES_MAX).contains(&length) {
             return Err(StoreError::WrongLength);
         }
@@ -281,7 +293,10 @@ impl ChunkStore {
         let (shared, now) = (self.shared.clone(), Instant::now());
         match shared.try_begin(claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
-            Err(claim) => scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now)).await,
+            Err(claim) => {
+                let begun = scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now));
+                self.shared.unless_hanging(begun).await?
+            }
         }
     }
 

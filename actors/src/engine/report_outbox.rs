@@ -6,7 +6,7 @@
 
 use dfs_core::limit::{REPORTS_PER_HEARTBEAT_MAX, REPORTS_WAITING_MAX};
 use dfs_core::wire::membership::Report;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -27,14 +27,17 @@ impl ReportOutbox {
     pub fn add(&self, report: Report) -> bool {
         let mut reports = self.0.reports.lock();
         if reports.len() >= REPORTS_WAITING_MAX {
+            drop(reports);
             tracing::warn!(?report, "too many reports wait for a heartbeat; this one is dropped");
             return false;
         }
         // The leader may wait for a receipt before it orders more copies. Damage is forgotten if this node crashes.
-        if matches!(report, Report::Receipt { .. } | Report::Damaged { .. }) {
+        let is_urgent = matches!(report, Report::Receipt { .. } | Report::Damaged { .. });
+        reports.push_back(report);
+        drop(reports);
+        if is_urgent {
             self.0.urgent.notify_one();
         }
-        reports.push_back(report);
         true
     }
 
@@ -51,12 +54,20 @@ impl ReportOutbox {
     }
 
     /// Drops obsolete reports, and returns the oldest of the others for the next heartbeat. They stay in the queue
-    /// until [`acknowledge`](Self::acknowledge).
+    /// until [`acknowledge`](Self::acknowledge). Only one task may call these two functions.
     #[must_use]
     pub fn batch(&self, is_obsolete: impl Fn(&Report) -> bool) -> Vec<Report> {
-        let mut reports = self.0.reports.lock();
-        reports.retain(|report| !is_obsolete(report));
-        reports.iter().take(REPORTS_PER_HEARTBEAT_MAX).cloned().collect()
+        let mut batch = Vec::new();
+        while batch.len() < REPORTS_PER_HEARTBEAT_MAX {
+            // `is_obsolete` takes other locks, so it must not run under this one.
+            let Some(report) = self.0.reports.lock().get(batch.len()).cloned() else { break };
+            if is_obsolete(&report) {
+                self.0.reports.lock().remove(batch.len());
+            } else {
+                batch.push(report);
+            }
+        }
+        batch
     }
 
     /// Removes the oldest `taken` reports, because the metadata leader has received them.

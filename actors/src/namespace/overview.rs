@@ -129,6 +129,8 @@ impl NamespaceArguments {
         problems.extend(health::write_problems(&settings, totals.domains, &candidates));
         let (capacity_bytes, available_bytes, usable) =
             space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
+        let alive = registered.iter().zip(&storage).filter(|(_, status)| status.health == Health::Alive);
+        problems.extend(Problem::of_disks(alive.filter_map(|(record, status)| Some((record.node, status.load?)))));
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
@@ -152,6 +154,7 @@ impl NamespaceArguments {
             restorable_bytes: totals.removed_bytes,
             delete_grace_ms: settings.delete_grace_ms,
             pending_deletion_bytes: totals.freed_bytes,
+            freeing_waits: self.freed.wait(registered.iter().map(|node| node.node)).filter(|_| totals.freed_bytes > 0),
             storage_nodes: count(storage.len()),
             storage_alive: in_state(Health::Alive),
             storage_suspect: in_state(Health::Suspect),

@@ -3,7 +3,7 @@
 use dfs_core::id::NodeId;
 use dfs_core::limit::BACKUP_NODES;
 use dfs_core::location::{self, Domains};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,8 +16,8 @@ use dfs_core::limit::{CHUNK_BYTES_DEFAULT, ORDER_LEASE_MS};
 use dfs_core::meta::{self, ReclaimSpace, StateError};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::wire::metadata::StorageLoad;
-use parking_lot::Mutex;
+use dfs_core::wire::metadata::{FreeingWait, StorageLoad};
+use dfs_transport::lock::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +67,10 @@ struct Progress {
     is_short: bool,
     /// True if storage nodes should take backups more often, so that they can delete listed content.
     needs_backups: bool,
+    /// The highest index of a log entry that a reported backup has.
+    backed_up: Option<u64>,
+    /// The size of the largest reported backup, in bytes.
+    backup_bytes: u64,
 }
 
 /// The space of a storage node, in bytes.
@@ -102,6 +106,7 @@ impl FreedSpace {
     pub fn record(&self, node: NodeId, deleted_before: u64, backup: Option<u64>, no_copies_at: Option<Instant>) -> u64 {
         let mut progress = self.0.lock();
         progress.deleted.insert(node, deleted_before);
+        progress.backed_up = progress.backed_up.max(backup);
         let is_ready = |part: &&Part| {
             let orders_ended =
                 no_copies_at.is_some_and(|at| at >= part.since) || part.since.elapsed() >= ORDERS_END_AFTER;
@@ -116,7 +121,25 @@ impl FreedSpace {
     /// Records the space of a storage node.
     pub fn record_space(&self, node: NodeId, load: &StorageLoad) {
         let space = NodeSpace { chunks: load.chunk_bytes, available: load.available_bytes };
-        self.0.lock().space.insert(node, (Instant::now(), space));
+        let mut progress = self.0.lock();
+        progress.space.insert(node, (Instant::now(), space));
+        progress.backup_bytes = progress.backup_bytes.max(load.backup_bytes);
+    }
+
+    /// Returns the size of the largest backup that a storage node has reported to this leader, in bytes.
+    pub fn backup_bytes(&self) -> u64 {
+        self.0.lock().backup_bytes
+    }
+
+    /// Returns what the deletion of listed content waits for, if this leader knows. `nodes` are all storage nodes.
+    pub fn wait(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<FreeingWait> {
+        let progress = self.0.lock();
+        let is_behind = |node: &NodeId| progress.deleted.get(node).copied().unwrap_or(0) < progress.released;
+        match progress.parts.front() {
+            Some(part) if progress.backed_up < Some(part.index) => Some(FreeingWait::Backup),
+            Some(_) => Some(FreeingWait::RepairCopies),
+            None => nodes.into_iter().find(is_behind).map(FreeingWait::Node),
+        }
     }
 
     /// Returns the maximum age of backups of the metadata, in milliseconds.
@@ -245,12 +268,15 @@ mod tests {
         let heartbeat = |node, deleted, backup| freed.record(NodeId(node), deleted, backup, None);
         freed.listed(7, 100);
         freed.listed(9, 120);
+        assert_eq!(freed.wait([]), Some(FreeingWait::Backup));
         assert_eq!(heartbeat(1, 0, Some(100)), 0, "an order may still copy a chunk");
+        assert_eq!(freed.wait([]), Some(FreeingWait::RepairCopies));
         tokio::time::advance(ORDERS_END_AFTER).await;
         assert_eq!([heartbeat(2, 0, None), heartbeat(3, 0, Some(99))], [0, 0], "no backup contains it");
         assert_eq!([heartbeat(1, 0, Some(119)), heartbeat(2, 0, None)], [7, 7]);
         assert_eq!([heartbeat(1, 7, None), heartbeat(2, 5, Some(120))], [7, 9]);
         assert_eq!(freed.deleted_before([NodeId(1), NodeId(2)]), 5);
+        assert_eq!(freed.wait([NodeId(2)]), Some(FreeingWait::Node(NodeId(2))));
         assert_eq!(freed.deleted_before([NodeId(1), NodeId(4)]), 0, "no heartbeat from this node yet");
 
         let no_copies_at = Instant::now();

@@ -226,6 +226,7 @@ impl WatcherArguments {
             surplus,
             freed,
             backup_age_max_ms,
+            backup_bytes: self.freed.backup_bytes(),
             settings,
         })
     }

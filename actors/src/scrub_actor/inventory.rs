@@ -10,7 +10,7 @@ use super::{ScrubArguments, UnknownChunks};
 use crate::engine::chunk_store::{DeletedRecords, RecordKey, StoreError, StoredChunk};
 use crate::transfer::read_back::read_from_disk;
 use dfs_core::id::Incarnation;
-use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS};
+use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::wire::membership::{
     CheckInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord, OrderMark, OrderOutcome, Receipt, Report,
 };
@@ -141,6 +141,7 @@ impl ScrubArguments {
     async fn take_inventory(&self) -> Result<Left, InventoryError> {
         let mut inventory = self.inventory()?;
         inventory.compare().await?;
+        self.handle.set_checked();
         let Inventory { unknown, deleted, kept, missing, .. } = inventory;
         if deleted > 0 {
             tracing::info!(chunks = deleted, "deleted chunks that were left over");
@@ -187,7 +188,7 @@ impl Inventory<'_> {
                 self.unknown.bytes += chunk.bytes;
             }
             let room = READ_BACK_MAX - self.unverified.len();
-            self.unverified.extend(select(&checked.unverified).into_iter().take(room));
+            self.unverified.extend(select(&checked.unverified).into_iter().filter(|chunk| !chunk.is_lost).take(room));
             let garbage: Vec<RecordKey> = select(&checked.garbage).iter().map(|chunk| chunk.key).collect();
             if !garbage.is_empty() {
                 self.deleted += store.delete_records(garbage).await?.0;
@@ -197,6 +198,7 @@ impl Inventory<'_> {
             }
             self.report_all_missing(request, checked.missing).await?;
             self.report_damaged(&chunks);
+            self.until_reports_fit().await;
             if is_last {
                 return Ok(());
             }
@@ -221,11 +223,21 @@ impl Inventory<'_> {
         Ok(())
     }
 
-    /// Reports damaged copies again. When they were reported first, the metadata may not have counted them yet.
-    fn report_damaged(&self, chunks: &[StoredChunk]) {
+    /// Waits until one heartbeat can take all reports. Otherwise a disk that has lost much could overflow the queue.
+    async fn until_reports_fit(&self) {
+        while self.arguments.node.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
+            sleep(INVENTORY_PAUSE).await;
+        }
+    }
+
+    /// Reports lost copies, and damaged copies again. When they were reported first, the metadata may not have counted them yet.
+    fn report_damaged(&mut self, chunks: &[StoredChunk]) {
         let node = &self.arguments.node;
-        for RecordKey { chunk, epoch } in chunks.iter().map(|chunk| chunk.key) {
-            if node.store.is_damaged(chunk, epoch) {
+        for &StoredChunk { key: RecordKey { chunk, epoch }, is_lost, .. } in chunks {
+            if is_lost {
+                node.reports.add(Receipt::of_missing(chunk, epoch).into());
+                self.missing += 1;
+            } else if node.store.is_damaged(chunk, epoch) {
                 node.reports.add(Report::Damaged { chunk, epoch });
             }
         }
@@ -246,6 +258,7 @@ impl Inventory<'_> {
             if missing.len() < INVENTORY_PAGE_MAX || !has_more {
                 return Ok(());
             }
+            self.until_reports_fit().await;
             missing = self.leader.call(&request, |_| REQUEST_WITHIN).await?.missing;
         }
     }

@@ -2,7 +2,7 @@
 
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::metadata::{ActorFailure, ActorInfo};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use tokio::time::Instant;
 
 /// The maximum length of a stored failure reason, in bytes. Longer reasons are cut.

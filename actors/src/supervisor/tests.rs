@@ -1,7 +1,7 @@
 //! Tests the supervisor with children that fail on request.
 
 use super::*;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use tokio::time::timeout;
 
 /// The names of children that started (`+a`) and stopped (`-a`), in order.

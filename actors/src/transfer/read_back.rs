@@ -5,6 +5,7 @@ use crate::storage_node::StorageNode;
 use dfs_core::checksum::{ChunkHasher, Digest};
 use dfs_core::id::{ChunkId, Epoch};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::membership::Receipt;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -40,7 +41,7 @@ fn is_expected(chunk: ChunkId, found: Digest, expected: Digest) -> Result<Digest
 }
 
 /// Reads a whole chunk from the disk, not from the cache of the operating system. Checks it against the checksums that are
-/// stored with it, and returns its checksum.
+/// stored with it, and returns its checksum. If the chunk counted as damaged, reports that it is intact.
 ///
 /// If the disk cannot read the chunk several times, with a `pause` after each, the node reads another chunk: `readable`,
 /// or the last or the first one in the store. If this works, the chunk counts as damaged and is reported. Otherwise, the
@@ -57,7 +58,12 @@ pub async fn read_from_disk(
 ) -> Result<Digest, Refusal> {
     let read = async |key| {
         let _ = node.store.drop_cached(key).await;
-        read_whole(node, key).await
+        let read_back = read_whole(node, key).await?;
+        if node.store.found_intact(&key) {
+            tracing::warn!(chunk = %key, "a copy that was damaged can be read again");
+            node.reports.add(Receipt::of_intact(key.chunk, key.epoch, read_back).into());
+        }
+        Ok(read_back)
     };
     for _ in 0..READS_MAX {
         match read(key).await {

@@ -8,8 +8,9 @@ use crate::output::show;
 use crate::runtime::run_with_client;
 use crate::table::{Table, count};
 use clap::Args;
+use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ Examples:
   dfs-cli fsck
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.";
+A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -44,23 +45,34 @@ impl FsckArgs {
                 *files.entry(file.name).or_default() += file.totals;
             }
         };
-        let totals = run_with_client(
+        let (unchecked, totals) = run_with_client(
             |world| self.cluster.client(world),
-            async |_, client| Ok(client.count_copies(None, add).await?),
+            async |_, client| {
+                // In this order, a node that finishes its check meanwhile is still named.
+                let unchecked = unchecked(&client.nodes().await?.storage);
+                Ok((unchecked, client.count_copies(None, add).await?))
+            },
         )?;
-        show(self.json, || json(totals, &files), || text(totals, &files))?;
+        show(self.json, || json(totals, &files, &unchecked), || text(totals, &files, &unchecked))?;
         let have = |chunks| count(chunks, "chunk has", "chunks have");
         match (totals.unavailable, totals.under_replicated) {
             (0, 0) => Ok(()),
             (0, chunks) => Err(Failure::new(Exit::Incomplete, format_args!("{} too few live copies", have(chunks)))
                 .hint("`dfs-cli status` shows the progress of repair")),
             (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks)))
-                .hint("`dfs-cli stat --name NAME` shows which storage nodes to start")),
+                .hint("`dfs-cli why NAME` shows where the copies were, and what to do")),
         }
     }
 }
 
-fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> String {
+/// Returns the names of the storage nodes whose copies may count although they are missing.
+fn unchecked(nodes: &[StorageNodeInfo]) -> Vec<String> {
+    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
+    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
+    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
+}
+
+fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> String {
     let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", "FILE"]);
     for (name, file) in files {
         table.row([&file.unavailable, &file.under_replicated, &file.misplaced, name]);
@@ -68,14 +80,18 @@ fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> String 
     let table = if files.is_empty() { String::new() } else { table.to_string() };
     let more = if files.len() == FILES_MAX { "more files are not listed\n" } else { "" };
     let ChunkTotals { chunks, under_replicated, unavailable, misplaced, copies, .. } = totals;
-    let copies = count(copies, "proven copy", "proven copies");
+    let copies = count(copies, "live copy", "live copies");
+    let unchecked = match unchecked {
+        [] => String::new(),
+        nodes => format!("not checked since their start, so copies may be missing: {}\n", nodes.join(", ")),
+    };
     let chunks = count(chunks, "chunk", "chunks");
     format!(
-        "{table}{more}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n"
+        "{table}{more}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked}"
     )
 }
 
-fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> Value {
+fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> Value {
     let lacking = |totals: &ChunkTotals| {
         json!({
             "under_replicated_chunks": totals.under_replicated,
@@ -87,7 +103,7 @@ fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>) -> Value {
         files.iter().map(|(name, file)| merged(json!({ "name": name.as_str() }), lacking(file))).collect();
     merged(
         lacking(&totals),
-        json!({ "chunks": totals.chunks, "copies": totals.copies, "truncated": files.len() == FILES_MAX, "files": listed }),
+        json!({ "chunks": totals.chunks, "copies": totals.copies, "truncated": files.len() == FILES_MAX, "unchecked_nodes": unchecked, "files": listed }),
     )
 }
 
@@ -99,6 +115,6 @@ mod tests {
     #[test]
     fn the_json_is_documented() {
         let files = BTreeMap::from([(FileName::new("a").unwrap(), ChunkTotals::default())]);
-        assert_documented("fsck", &[json(ChunkTotals::default(), &files)]);
+        assert_documented("fsck", &[json(ChunkTotals::default(), &files, &["storage-1".to_owned()])]);
     }
 }

@@ -139,7 +139,11 @@ pub fn role(node: &MetadataNodeInfo) -> &'static str {
 }
 
 pub fn state(node: &StorageNodeInfo) -> String {
-    let read_only = if node.load.is_some_and(|load| load.refuses_chunks) { ", read-only" } else { "" };
+    let read_only = match node.load {
+        Some(load) if load.disk_hangs => ", disk hangs",
+        Some(load) if load.refuses_chunks => ", read-only",
+        _ => "",
+    };
     let slow = if node.unreachable.is_some() {
         ", unreachable"
     } else if node.slow {

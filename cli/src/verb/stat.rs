@@ -157,8 +157,11 @@ fn group_text(file: &FileInfo, content: &Content, group: &GroupLocations) -> Str
     for (slot, chunk) in (0_u32..).zip(&group.chunks) {
         let index = group.group.chunk(slot);
         let size = ByteCount(u64::from(content.chunk_size.chunk_length(content.size, u64::from(index.0)))).to_string();
-        let holders = group.holders.iter().filter(|holder| holder.held.has(slot));
-        let holders: Vec<String> = holders.map(|holder| NodeName::storage(holder.node).to_string()).collect();
+        let holders = group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
+            let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
+            format!("{}{remark}", NodeName::storage(holder.node))
+        });
+        let holders: Vec<String> = holders.collect();
         let holders = if holders.is_empty() { "no node".to_owned() } else { holders.join(", ") };
         let checksum: String = chunk.checksum.to_string().chars().take(12).collect();
         text += &format!("  {:<6} {size:>9}  {checksum}…  {holders}\n", index.0);
@@ -194,6 +197,7 @@ mod tests {
         let holder = |node, held, verified| GroupHolder {
             node: NodeId(node),
             held: ChunkMask(held),
+            bad: ChunkMask::EMPTY,
             verified: ChunkMask(verified),
         };
         let group = GroupLocations {

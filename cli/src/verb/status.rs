@@ -165,7 +165,8 @@ fn domains(summary: &ClusterSummary) -> String {
 fn deleted(summary: &ClusterSummary) -> String {
     let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
     let restorable = format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes));
-    let freed = format!("{} to be freed by the storage nodes", ByteCount(summary.pending_deletion_bytes));
+    let waits = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
+    let freed = format!("{} to be freed by the storage nodes{waits}", ByteCount(summary.pending_deletion_bytes));
     match (summary.restorable_bytes, summary.pending_deletion_bytes) {
         (0, 0) => "nothing".to_owned(),
         (_, 0) => restorable,
@@ -352,6 +353,7 @@ fn json(summary: &ClusterSummary) -> Value {
         "restorable_bytes": summary.restorable_bytes,
         "pending_deletion_bytes": summary.pending_deletion_bytes,
         "unknown_bytes": summary.unknown_bytes,
+        "deletion_waits_for": summary.freeing_waits.map(|wait| wait.to_string()),
         "capacity_bytes": has_storage.then_some(summary.capacity_bytes),
         "available_bytes": has_storage.then_some(summary.available_bytes),
         "usable": has_storage.then(|| json!({

@@ -132,6 +132,7 @@ fn verdict_text(verdict: NodeVerdict) -> &'static str {
     match verdict {
         NodeVerdict::Verified => "has a copy, and has read it back",
         NodeVerdict::Holds => "has a copy",
+        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
         NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
         NodeVerdict::Receives => "is getting a copy",
         NodeVerdict::Free => "could take a copy",
@@ -145,6 +146,7 @@ fn verdict_text(verdict: NodeVerdict) -> &'static str {
 pub fn way_out(why: WaitReason) -> &'static str {
     match why {
         WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
+        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
         WaitReason::NoTarget => "start or add a storage node, or make room on one",
         WaitReason::HostAwaited | WaitReason::HostsTooFull => {
@@ -193,6 +195,7 @@ fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String
         (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
         (_, Health::Suspect | Health::Unknown) => "it is used again with its next heartbeat".to_owned(),
         _ if info.unreachable.is_some() => format!("let other nodes reach {} by UDP", info.address.address),
+        _ if info.load.is_some_and(|load| load.disk_hangs) => "check its disk, which does not respond".to_owned(),
         _ if info.load.is_some_and(|load| load.refuses_chunks) => "make room on its disk, or see its log".to_owned(),
         _ if info.slow => "check its disk".to_owned(),
         _ => "nothing to do".to_owned(),

@@ -114,7 +114,12 @@ mod tests {
             chunks: vec![ChunkLocation { epoch: Epoch(1), checksum: Digest([9; 32]) }],
             holders: vec![1, 2]
                 .into_iter()
-                .map(|node| GroupHolder { node: NodeId(node), held: ChunkMask(1), verified: ChunkMask(0) })
+                .map(|node| GroupHolder {
+                    node: NodeId(node),
+                    held: ChunkMask(1),
+                    bad: ChunkMask(0),
+                    verified: ChunkMask(0),
+                })
                 .collect(),
         };
         GroupPage {

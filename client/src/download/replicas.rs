@@ -19,7 +19,7 @@ pub(super) fn order_replicas(
 ) -> Vec<NodeId> {
     let slot = index.slot();
     let mut nodes: Vec<NodeId> =
-        holders.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect();
+        holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| holder.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
     let first = (file.0 / FILES_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
@@ -34,7 +34,7 @@ mod tests {
     use dfs_core::mask::ChunkMask;
 
     fn holder(node: u64, held: u16) -> GroupHolder {
-        GroupHolder { node: NodeId(node), held: ChunkMask(held), verified: ChunkMask::EMPTY }
+        GroupHolder { node: NodeId(node), held: ChunkMask(held), bad: ChunkMask(0), verified: ChunkMask::EMPTY }
     }
 
     fn order(index: u32, ranks: &[(u64, PeerRank)]) -> Vec<u64> {

@@ -5,7 +5,7 @@ use dfs_core::mask::ChunkMask;
 use dfs_core::name::FileName;
 use dfs_core::wire::chunk::CopyState;
 use dfs_core::wire::metadata::{FileInfo, GroupLocations};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -245,7 +245,12 @@ mod tests {
     /// Checks a group of chunks with 100 bytes each, which should have two copies. There is a row for each node and a
     /// column for each chunk. The metadata lists only the copies of the first chunk.
     fn checked<const N: usize>(nodes: &[[Option<CopyState>; N]]) -> CheckedGroup {
-        let recorded = |(node, _)| GroupHolder { node: NodeId(node), held: ChunkMask(1), verified: ChunkMask::EMPTY };
+        let recorded = |(node, _)| GroupHolder {
+            node: NodeId(node),
+            held: ChunkMask(1),
+            bad: ChunkMask(0),
+            verified: ChunkMask::EMPTY,
+        };
         let group = GroupLocations {
             blob: BlobId { file: FileId(1), random: 2 },
             group: GroupIndex(0),

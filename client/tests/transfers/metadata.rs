@@ -390,8 +390,10 @@ impl File {
                 *mask = mask.union(ChunkMask::of(slot));
             }
         }
-        let holders =
-            held.into_iter().map(|(node, held)| GroupHolder { node, held, verified: ChunkMask::EMPTY }).collect();
+        let holders = held
+            .into_iter()
+            .map(|(node, held)| GroupHolder { node, held, bad: ChunkMask(0), verified: ChunkMask::EMPTY })
+            .collect();
         let placement = &self.groups[&group];
         GroupLocations { blob: placement.blob, group, epoch: placement.epoch, chunks, holders }
     }

@@ -4,6 +4,9 @@
 //! gets a new placement with a higher *epoch*. Older placements are kept while they have chunks. If such a chunk is
 //! written again, it moves to the current placement, and its old copies no longer count. Sets of chunks are bit masks
 //! over the positions in the group.
+//!
+//! The record of a damaged or missing copy is removed, unless it is the last one. That copy becomes *bad*: it does not count,
+//! but readers still try it. It counts again when its node reads it back, and is forgotten when another copy counts.
 
 use super::record::Record;
 use crate::checksum::Digest;
@@ -55,8 +58,10 @@ pub struct NodeCopies {
     pub generation: u32,
     /// The chunks of which the node has a copy.
     pub held: ChunkMask,
-    /// The chunks whose copies the node read back and checked during the incarnation `verified_in`. Use
-    /// [`NodeCopies::verified_by`] to read them.
+    /// The chunks whose last copy was on the node, and is damaged or missing. None of them is in `held`.
+    pub bad: ChunkMask,
+    /// The chunks whose copies the node checked during the incarnation `verified_in`: intact if they are in `held`, and not
+    /// if they are in `bad`. Use [`NodeCopies::verified_by`] to read them.
     pub verified: ChunkMask,
     /// The incarnation (process start) of the node that checked the copies in `verified`.
     pub verified_in: Incarnation,
@@ -117,12 +122,8 @@ impl GroupRecord {
         } else {
             self.checksums.insert(rank, checksum);
         }
+        self.forget(slot, |_| true);
         let slot = ChunkMask::of(slot);
-        for holder in &mut self.holders {
-            holder.held = holder.held.without(slot);
-            holder.verified = holder.verified.without(slot);
-        }
-        self.holders.retain(|holder| !holder.held.is_empty());
         let current = self.current().epoch;
         for placement in &mut self.placements {
             placement.chunks = placement.chunks.without(slot);
@@ -134,8 +135,14 @@ impl GroupRecord {
     }
 
     /// Adds copies of the chunk at position `slot`. If a node now has a newer store (data directory), its copies on the
-    /// older store are removed. A copy on an older store than the node's other copies is ignored.
+    /// older store are removed. A copy on an older store than the node's other copies is ignored, and so is a bad copy.
     pub fn add_holders(&mut self, slot: u32, nodes: &[PlacedNode]) {
+        let is_bad =
+            |placed: &PlacedNode| self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot));
+        let nodes: Vec<&PlacedNode> = nodes.iter().filter(|placed| !is_bad(placed)).collect();
+        if !nodes.is_empty() {
+            self.forget(slot, |holder| holder.bad.has(slot));
+        }
         let slot = ChunkMask::of(slot);
         for placed in nodes {
             match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
@@ -147,20 +154,42 @@ impl GroupRecord {
         }
     }
 
-    /// Records that a node has read back and checked its copy of a chunk during this incarnation (process start).
+    /// Records that a node has read back and checked its copy of a chunk during this incarnation (process start). A bad copy counts
+    /// again.
     pub fn verify(&mut self, slot: u32, placed: PlacedNode, incarnation: Incarnation) {
-        let counts = |holder: &&mut NodeCopies| holder.is_on(placed) && holder.held.has(slot);
-        if let Some(holder) = self.holders.iter_mut().find(counts) {
-            holder.verified = holder.verified_by(incarnation).union(ChunkMask::of(slot));
-            holder.verified_in = incarnation;
+        if let Some(holder) = self.recorded_on(slot, placed) {
+            let slot = ChunkMask::of(slot);
+            (holder.held, holder.bad) = (holder.held.union(slot), holder.bad.without(slot));
+            holder.check(slot, incarnation);
         }
     }
 
-    /// Records that a node's copy of a chunk is no longer verified.
-    pub fn doubt(&mut self, slot: u32, placed: PlacedNode) {
-        if let Some(holder) = self.holders.iter_mut().find(|holder| holder.is_on(placed)) {
-            holder.verified = holder.verified.without(ChunkMask::of(slot));
+    /// Marks a node's copy of a chunk as bad. `checked_in` is the node's incarnation if it has checked the copy on an order.
+    pub fn mark_bad(&mut self, slot: u32, placed: PlacedNode, checked_in: Option<Incarnation>) {
+        let Some(holder) = self.recorded_on(slot, placed) else { return };
+        let mask = ChunkMask::of(slot);
+        if holder.held.has(slot) {
+            (holder.held, holder.verified) = (holder.held.without(mask), holder.verified.without(mask));
+            holder.bad = holder.bad.union(mask);
         }
+        if let Some(incarnation) = checked_in {
+            holder.check(mask, incarnation);
+        }
+    }
+
+    fn recorded_on(&mut self, slot: u32, placed: PlacedNode) -> Option<&mut NodeCopies> {
+        self.holders.iter_mut().find(|holder| holder.is_on(placed) && holder.recorded().has(slot))
+    }
+
+    /// Removes the records of a chunk's copies, also bad ones, on the nodes that `is_affected` selects.
+    fn forget(&mut self, slot: u32, is_affected: impl Fn(&NodeCopies) -> bool) {
+        let mask = ChunkMask::of(slot);
+        for holder in self.holders.iter_mut().filter(|holder| is_affected(holder)) {
+            holder.held = holder.held.without(mask);
+            holder.bad = holder.bad.without(mask);
+            holder.verified = holder.verified.without(mask);
+        }
+        self.holders.retain(|holder| !holder.recorded().is_empty());
     }
 
     /// Removes the record of a surplus copy that its node deletes now, if there is one.
@@ -183,21 +212,40 @@ impl GroupRecord {
 
     /// Removes the record of a node's copy of a chunk. Returns false if there was no such record.
     pub fn remove_copy(&mut self, slot: u32, node: NodeId) -> bool {
-        let mask = ChunkMask::of(slot);
-        let Some(holder) = self.holders.iter_mut().find(|holder| holder.node == node && holder.held.has(slot)) else {
-            return false;
-        };
-        holder.held = holder.held.without(mask);
-        holder.verified = holder.verified.without(mask);
-        self.holders.retain(|holder| !holder.held.is_empty());
-        true
+        let is_on_node = |holder: &NodeCopies| holder.node == node && holder.held.has(slot);
+        let was_recorded = self.holders.iter().any(is_on_node);
+        self.forget(slot, is_on_node);
+        was_recorded
     }
 }
 
 impl NodeCopies {
     fn new(placed: PlacedNode, held: ChunkMask) -> NodeCopies {
         let PlacedNode { node, generation } = placed;
-        NodeCopies { node, generation, held, verified: ChunkMask::EMPTY, verified_in: Incarnation(0) }
+        NodeCopies {
+            node,
+            generation,
+            held,
+            bad: ChunkMask::EMPTY,
+            verified: ChunkMask::EMPTY,
+            verified_in: Incarnation(0),
+        }
+    }
+
+    /// Returns the chunks whose copies count or are bad.
+    pub fn recorded(&self) -> ChunkMask {
+        self.held.union(self.bad)
+    }
+
+    fn check(&mut self, chunks: ChunkMask, incarnation: Incarnation) {
+        self.verified = self.verified_by(incarnation).union(chunks);
+        self.verified_in = incarnation;
+    }
+
+    fn is_sound(&self, known: ChunkMask) -> bool {
+        self.recorded().without(known).is_empty()
+            && self.verified.without(self.recorded()).is_empty()
+            && self.held.without(self.bad) == self.held
     }
 
     /// Returns true if the copies are on this node and on the same generation of its store (data directory).
@@ -205,7 +253,7 @@ impl NodeCopies {
         self.node == placed.node && self.generation == placed.generation
     }
 
-    /// Returns the chunks whose copies the node has checked during this incarnation (process start).
+    /// Returns the chunks whose copies the node has checked during this incarnation (process start), including bad ones.
     pub fn verified_by(&self, incarnation: Incarnation) -> ChunkMask {
         if self.verified_in == incarnation { self.verified } else { ChunkMask::EMPTY }
     }
@@ -236,10 +284,7 @@ impl Record for GroupRecord {
             && older.iter().all(|placement| !placement.chunks.is_empty())
             && total == known.count()
             && self.checksums.len() == known.count() as usize
-            && self
-                .holders
-                .iter()
-                .all(|holder| holder.held.without(known).is_empty() && holder.verified.without(holder.held).is_empty())
+            && self.holders.iter().all(|holder| holder.is_sound(known))
             && self.holders.iter().enumerate().all(|(i, a)| self.holders[..i].iter().all(|b| a.node != b.node))
     }
 }

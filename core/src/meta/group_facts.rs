@@ -11,7 +11,7 @@ use super::view::StateReader;
 use super::{key, time};
 use crate::id::{ChunkId, ChunkIndex, FileId, GroupIndex};
 use crate::limit::COUNTED_GROUPS_MAX;
-use crate::repair::{ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId};
+use crate::repair::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId};
 use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.
@@ -87,12 +87,18 @@ fn copies(
     generations: &mut StoreGenerations,
 ) -> Result<Vec<CopyFacts>, StateError> {
     let mut copies = Vec::new();
-    for holder in holders.iter().filter(|holder| holder.held.has(slot)) {
+    for holder in holders.iter().filter(|holder| holder.recorded().has(slot)) {
         let verified = generations.verified(view, holder)?;
+        let (is_bad, is_checked) = (holder.bad.has(slot), verified.is_some_and(|verified| verified.has(slot)));
         copies.push(CopyFacts {
             node: holder.node,
-            counts: verified.is_some(),
-            verified: verified.is_some_and(|verified| verified.has(slot)),
+            counts: verified.is_some() && !is_bad,
+            verified: is_checked && !is_bad,
+            bad: (verified.is_some() && is_bad).then_some(if is_checked {
+                BadCopy::Checked
+            } else {
+                BadCopy::Unchecked
+            }),
         });
     }
     Ok(copies)

@@ -97,7 +97,12 @@ fn locations(
     let mut holders = Vec::new();
     for holder in group.holders() {
         if let Some(verified) = generations.verified(view, holder)? {
-            holders.push(GroupHolder { node: holder.node, held: holder.held, verified });
+            holders.push(GroupHolder {
+                node: holder.node,
+                held: holder.held,
+                bad: holder.bad,
+                verified: verified.without(holder.bad),
+            });
         }
     }
     Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders })

@@ -16,7 +16,7 @@ use super::{RecordReceipts, key};
 use crate::id::NodeId;
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::refusal::Refusal;
-use crate::wire::membership::{CopyOrder, CopyReason, OrderOutcome, Receipt};
+use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 
 /// Records the results of repair orders that a storage node has executed.
@@ -60,9 +60,8 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
             group.verify(slot, placed(source), source.incarnation);
             None
         }
-        (OrderOutcome::SourceMissing, _) if uncount(tx, &mut group, slot, source)? => Some(CopyChange::Missing),
-        (OrderOutcome::SourceDamaged, _) if uncount(tx, &mut group, slot, source)? => Some(CopyChange::Damaged),
-        (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) => None,
+        (OrderOutcome::SourceMissing, _) => uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Missing),
+        (OrderOutcome::SourceDamaged, _) => uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Damaged),
         _ => return Ok(false),
     };
     // A repeated receipt changes nothing.
@@ -116,19 +115,22 @@ fn add_copy(
     Ok(Some(is_gone.then_some(replaced)))
 }
 
-/// Removes the record of a node's missing or damaged copy, unless it is the last copy of the chunk. The last copy stays
-/// recorded until there is a better one, but no longer counts as verified. Returns true if the record was removed.
+/// Removes the record of a node's missing or damaged copy, or marks it as bad if it is the last copy of the chunk. Returns
+/// true if the copy counted until now.
 fn uncount(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
-    slot: u32,
     source: &NodeRecord,
+    receipt: &Receipt,
 ) -> Result<bool, MetadataError> {
-    if holds(group, slot, source) && counted(tx, group, slot)? > 1 {
+    let slot = receipt.chunk.index.slot();
+    let has_counted = holds(group, slot, source);
+    if has_counted && counted(tx, group, slot)? > 1 {
         return Ok(group.remove_copy(slot, source.node));
     }
-    group.doubt(slot, placed(source));
-    Ok(false)
+    // A report without an order can be outdated, so repair has the copy checked again.
+    group.mark_bad(slot, placed(source), (receipt.mark != OrderMark::NONE).then_some(source.incarnation));
+    Ok(has_counted)
 }
 
 /// Returns true if the node's copy of a chunk is recorded.

@@ -13,6 +13,8 @@ pub enum NodeVerdict {
     Verified,
     /// It has confirmed a durable copy.
     Holds,
+    /// It had the last copy, and has reported it as damaged or missing.
+    Bad,
     /// It had a copy in a data directory that was replaced.
     StoreLost,
     /// It is getting a copy.
@@ -80,6 +82,7 @@ pub fn explain(
     let judge = |node: NodeId, facts: &NodeFacts| match chunk.copies.iter().find(|copy| copy.node == node) {
         Some(copy) if copy.verified => NodeVerdict::Verified,
         Some(copy) if copy.counts => NodeVerdict::Holds,
+        Some(copy) if copy.bad.is_some() => NodeVerdict::Bad,
         _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => NodeVerdict::Receives,
         Some(_) => NodeVerdict::StoreLost,
         _ if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => NodeVerdict::Unusable,

@@ -2,7 +2,7 @@
 
 use super::lease::NodeWorkload;
 use super::stand_in::{StandInRule, has_plenty_of_room};
-use super::{ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
+use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
 use crate::id::{ChunkId, Incarnation, NodeId};
 use crate::limit::{
     PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX, REPAIR_COPIES_PER_NODE_MAX,
@@ -81,6 +81,8 @@ pub enum WaitReason {
     HostAwaited,
     /// Only hosts that have a copy can take another one, and they need their room for uploads.
     HostsTooFull,
+    /// The last copy of the chunk is damaged or missing.
+    LastCopyBad,
 }
 
 impl WaitReason {
@@ -90,6 +92,7 @@ impl WaitReason {
         matches!(
             self,
             WaitReason::NoCopyLeft
+                | WaitReason::LastCopyBad
                 | WaitReason::NoSource
                 | WaitReason::NoTarget
                 | WaitReason::Maintenance
@@ -112,6 +115,7 @@ impl fmt::Display for WaitReason {
             WaitReason::UploadUnderWay => "the upload is still in progress",
             WaitReason::LeftToPrimary => "the primary may still be making the copy",
             WaitReason::NoCopyLeft => "no live copy is left",
+            WaitReason::LastCopyBad => "the last copy is damaged or missing",
             WaitReason::NoSource => "the nodes with a live copy do not respond",
             WaitReason::NoTarget => "no other node can take a copy",
             WaitReason::SourcesBusy => "the nodes with a live copy are at their limit",
@@ -192,7 +196,11 @@ pub fn plan(groups: &[(GroupFacts, Duration)], situation: &ClusterView<'_>, leas
             for chunk in &group.chunks {
                 // Repair checks each copy that it makes. So if one is checked, it has copied the chunk.
                 let was_copied = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(situation.nodes));
-                if was_copied && group.purpose == FileStatus::Visible || group.has_surplus(chunk, situation.nodes) {
+                let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
+                if may_be_readable
+                    || was_copied && group.purpose == FileStatus::Visible
+                    || group.has_surplus(chunk, situation.nodes)
+                {
                     verify(chunk, situation, leases, &mut plan.orders);
                 }
             }
@@ -226,6 +234,8 @@ fn need<'g>(
         Some(WaitReason::Listening)
     } else if is_moving(group.purpose, situation.time) && has_quorum && chunk.all_stay(situation.nodes) {
         Some(WaitReason::UploadUnderWay)
+    } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) {
+        Some(WaitReason::LastCopyBad)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
     } else if missing <= returning {
@@ -333,10 +343,12 @@ fn answering<'c>(
     situation: &'c ClusterView<'_>,
     leases: &'c OrderLeases,
 ) -> impl Iterator<Item = &'c CopyFacts> {
-    chunk.copies.iter().filter(|copy| {
-        let alive = situation.nodes.get(&copy.node).is_some_and(|node| node.health == Health::Alive);
-        copy.counts && alive && !leases.is_avoided(chunk.chunk, copy.node, situation.now)
-    })
+    chunk.copies.iter().filter(|copy| copy.counts && can_read(copy.node, chunk, situation, leases))
+}
+
+fn can_read(node: NodeId, chunk: &ChunkFacts, situation: &ClusterView<'_>, leases: &OrderLeases) -> bool {
+    let alive = situation.nodes.get(&node).is_some_and(|node| node.health == Health::Alive);
+    alive && !leases.is_avoided(chunk.chunk, node, situation.now)
 }
 
 /// Chooses the node that receives a copy. It is in the best failure domain, even if the copy has to wait for it;
@@ -421,7 +433,9 @@ fn verify(
     leases: &mut OrderLeases,
     orders: &mut Vec<(NodeId, OrderTask)>,
 ) {
-    let unverified = answering(chunk, situation, leases).filter(|copy| !copy.verified);
+    let unverified =
+        chunk.copies.iter().filter(|copy| copy.counts && !copy.verified || copy.bad == Some(BadCopy::Unchecked));
+    let unverified = unverified.filter(|copy| can_read(copy.node, chunk, situation, leases));
     let unverified = unverified.filter_map(|copy| Some((copy.node, situation.nodes.get(&copy.node)?.incarnation)));
     for (node, incarnation) in unverified.collect::<Vec<(NodeId, Incarnation)>>() {
         let busy = leases.busy(node);

@@ -44,7 +44,7 @@ fn nodes(facts: &[NodeFacts]) -> KnownNodes {
 
 /// Returns a copy on the current data directory of a node.
 fn on(node: u64) -> CopyFacts {
-    CopyFacts { node: NodeId(node), counts: true, verified: false }
+    CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None }
 }
 
 fn chunk_id(file: u64, index: u32) -> ChunkId {

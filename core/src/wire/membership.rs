@@ -152,6 +152,8 @@ pub struct HeartbeatReply {
     /// The storage node should keep backups of the metadata that are at most this old, in milliseconds; absent if it should
     /// keep none.
     pub backup_age_max_ms: Option<u64>,
+    /// The size of a backup of the metadata in bytes, or zero if it is unknown. Every storage node holds space for one.
+    pub backup_bytes: u64,
     /// The current settings of the cluster.
     pub settings: ClusterSettings,
     /// Copies of which there are too many. The node asks with [`DropCopies`] before it deletes them.
@@ -368,6 +370,12 @@ impl Receipt {
     #[must_use]
     pub fn of_damage(chunk: ChunkId, epoch: Epoch) -> Receipt {
         Receipt { mark: OrderMark::NONE, chunk, epoch, copy: None, outcome: OrderOutcome::SourceDamaged }
+    }
+
+    /// Creates the receipt for a copy that the storage node has reported as damaged, and has read completely since.
+    #[must_use]
+    pub fn of_intact(chunk: ChunkId, epoch: Epoch, read_back: Digest) -> Receipt {
+        Receipt { outcome: OrderOutcome::Done { read_back }, ..Receipt::of_damage(chunk, epoch) }
     }
 
     /// Creates the receipt for a copy that the storage node should have, but does not.

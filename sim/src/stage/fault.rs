@@ -66,6 +66,11 @@ impl Stage<'_> {
         self.change("recover", nodes, async |cluster, node| cluster.recover(node).await).await;
     }
 
+    /// Starts nodes that [`FaultKind::Stop`] has stopped. Their other faults stay.
+    pub async fn start(&self, nodes: Nodes) {
+        self.change("start", nodes, async |cluster, node| cluster.undo(Fault::new(FaultKind::Stop, node)).await).await;
+    }
+
     /// Makes a stopped metadata node the only member of a recovered metadata cluster.
     pub async fn recover_metadata(&self, node: Nodes) {
         let recover =

@@ -86,7 +86,7 @@ impl AsyncUdpSocket for SplittingSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use parking_lot::Mutex;
+    use crate::lock::Mutex;
     use std::net::Ipv4Addr;
 
     /// A socket that only records the size of each send.

@@ -31,19 +31,26 @@ pub struct Lane {
     name: Arc<str>,
     queue: Arc<dyn LaneQueue>,
     waiting: Gauge,
+    unfinished: Gauge,
 }
 
 impl Lane {
     /// Creates a handle to the worker that takes its jobs from `queue`. The name is for debug output.
     #[must_use]
     pub fn new(name: &str, queue: Arc<dyn LaneQueue>) -> Lane {
-        Lane { name: name.into(), queue, waiting: Gauge::default() }
+        Lane { name: name.into(), queue, waiting: Gauge::default(), unfinished: Gauge::default() }
     }
 
     /// Returns the number of queued jobs that have not started yet.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.value()
+    }
+
+    /// Returns a gauge of the jobs whose result has not been delivered yet.
+    #[must_use]
+    pub fn unfinished(&self) -> Gauge {
+        self.unfinished.clone()
     }
 
     /// Queues blocking `work` and waits for its result.
@@ -65,11 +72,14 @@ impl Lane {
         work: impl FnOnce() -> T + Send + 'static,
         deliver: impl FnOnce(T) + Send + 'static,
     ) {
-        let waiting = self.waiting.enter();
+        let (waiting, unfinished) = (self.waiting.enter(), self.unfinished.enter());
         self.queue.post(Box::new(move || {
             drop(waiting);
             let outcome = work();
-            Box::new(move || deliver(outcome))
+            Box::new(move || {
+                drop(unfinished);
+                deliver(outcome);
+            })
         }));
     }
 }

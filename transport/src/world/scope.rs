@@ -4,8 +4,8 @@
 //! static function, such as the Raft library, need this.
 
 use super::lane::{Delivery, Job, Lane};
+use crate::lock::Mutex;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;

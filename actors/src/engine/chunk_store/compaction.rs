@@ -121,9 +121,10 @@ impl SharedStore {
     fn least_used_segment(&self, stuck: &StuckSegments) -> Result<Option<(u32, u64)>, StoreError> {
         let end = self.settled().segment;
         let uses = self.index.segment_uses().map_err(|error| self.fail(&error, "read the index"))?;
+        let uses: BTreeMap<u32, u64> = uses.into_iter().map(|(number, used)| (number, used.bytes)).collect();
         let mut candidates = Vec::new();
         for (number, used) in uses.iter().filter(|(number, used)| **number < end && stuck.get(number) != Some(*used)) {
-            // If the file is missing, its chunks are reported when somebody reads them.
+            // If the file is missing, its chunks are lost and cannot move.
             let length = self.segments.get(*number).and_then(|segment| segment.file.length()).unwrap_or(0);
             if is_mostly_unused(*used, length) {
                 candidates.push((*used, *number));

@@ -108,7 +108,7 @@ impl SharedStore {
         if records.is_empty() && self.open_holes.lock().is_empty() {
             return Ok((0, 0));
         }
-        self.make_room_for_index()?;
+        self.make_room_for_deletion()?;
         let mut holes = std::mem::take(&mut *self.open_holes.lock());
         let before = *self.totals.lock();
         let mut totals = before;
@@ -116,7 +116,9 @@ impl SharedStore {
             records.iter().for_each(|record| totals.subtract(&record.location.layout));
             self.index.remove(records, &totals).map_err(|error| self.fail(&error, "remove chunks from the index"))?;
             *self.totals.lock() = totals;
-            records.iter().for_each(|record| self.damaged.remove(&record.key));
+            for record in records {
+                self.damaged.remove(&record.key);
+            }
             holes.extend(records);
         }
         self.close_holes(holes)?;

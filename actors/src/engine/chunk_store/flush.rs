@@ -86,7 +86,9 @@ impl SharedStore {
             .commit(batch.iter().map(|sealed| (sealed.header.key, sealed.location())), &replaced, &totals)
             .map_err(|error| self.fail(&error, "enter chunks into the index"))?;
         *self.totals.lock() = totals;
-        batch.iter().for_each(|sealed| self.damaged.remove(&sealed.header.key));
+        for sealed in batch {
+            self.damaged.remove(&sealed.header.key);
+        }
         let bytes = batch.iter().map(|sealed| sealed.header.layout.record_length).sum();
         self.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
         if replaced.is_empty() { Ok(()) } else { self.close_holes(replaced) }

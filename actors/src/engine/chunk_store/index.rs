@@ -7,6 +7,8 @@
 //!
 //! All methods block the thread, except [`ChunkIndex::get_cached`].
 
+mod segment_use;
+
 use super::newest::NewestRecords;
 use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_at};
 use crate::engine::disk::Disk;
@@ -15,14 +17,15 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex as Index, Epoch, FileId, StoreId};
 use dfs_core::token::SignedPosition;
 use dfs_core::wire;
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use dfs_transport::lock::Mutex;
+use segment_use::UseChanges;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// Format version of the index's keys and values. An index with another version is rebuilt.
-const FORM: u32 = 4;
+const FORM: u32 = 5;
 const CHECKPOINT_KEY: [u8; 1] = [0];
 const TOTALS_KEY: [u8; 1] = [1];
 const RECORD_TABLE: u8 = 2;
@@ -71,6 +74,14 @@ pub struct Location {
     pub checksum: Digest,
 }
 
+impl Location {
+    /// Returns the offset in the segment file after the trailer of the record. Only padding follows.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.position.offset + self.layout.trailer_offset() + self.layout.trailer_bytes() as u64
+    }
+}
+
 /// A record, as the index describes it. It can be a hole: removed from the index, while its space may not be free yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexedRecord {
@@ -104,20 +115,6 @@ impl Totals {
     pub fn subtract(&mut self, layout: &Layout) {
         self.chunks = self.chunks.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(layout.record_length);
-    }
-}
-
-/// The bytes that a batch adds to the records of each segment, and those that it removes.
-#[derive(Default)]
-struct UseChanges(BTreeMap<u32, (u64, u64)>);
-
-impl UseChanges {
-    fn add(&mut self, location: &Location) {
-        self.0.entry(location.position.segment).or_default().0 += location.layout.record_length;
-    }
-
-    fn subtract(&mut self, location: &Location) {
-        self.0.entry(location.position.segment).or_default().1 += location.layout.record_length;
     }
 }
 
@@ -229,32 +226,6 @@ impl ChunkIndex {
         let mut batch = Batch::new();
         put_holes(&mut batch, holes);
         self.pairs.commit(batch, Durability::Buffered)
-    }
-
-    /// Returns the bytes that are used in each segment file, without unused segments.
-    pub fn segment_uses(&self) -> Result<BTreeMap<u32, u64>, KeyValueError> {
-        let (start, end) = (Bound::Included(&[SEGMENT_TABLE][..]), Bound::Excluded(&[SEGMENT_TABLE + 1][..]));
-        let pairs = self.pairs.scan(start, end, usize::MAX)?;
-        pairs.iter().map(|(key, value)| Ok((decode_segment(key)?, decode_use(value)?))).collect()
-    }
-
-    /// Counts bytes of a segment as used for good, although the index has no record there. The segment is then kept.
-    pub fn keep(&self, segment: u32, bytes: u64) -> Result<(), KeyValueError> {
-        let mut batch = Batch::new();
-        self.put_uses(&mut batch, UseChanges(BTreeMap::from([(segment, (bytes, 0))])))?;
-        self.pairs.commit(batch, Durability::Buffered)
-    }
-
-    fn put_uses(&self, batch: &mut Batch, changes: UseChanges) -> Result<(), KeyValueError> {
-        for (segment, (added, removed)) in changes.0 {
-            let key = segment_key(segment);
-            let used = self.pairs.get(&key)?.map(|value| decode_use(&value)).transpose()?.unwrap_or(0);
-            match (used + added).saturating_sub(removed) {
-                0 => batch.delete(key),
-                used => batch.put(key, used.to_le_bytes()),
-            }
-        }
-        Ok(())
     }
 
     /// Removes records from the index, which become holes, and sets the totals, all atomically. The changes survive a
@@ -381,18 +352,6 @@ fn damaged() -> KeyValueError {
 fn put_totals(batch: &mut Batch, totals: &Totals) {
     let Totals { chunks, bytes, next_segment } = totals;
     batch.put(TOTALS_KEY, [&chunks.to_le_bytes()[..], &bytes.to_le_bytes(), &next_segment.to_le_bytes()].concat());
-}
-
-fn segment_key(segment: u32) -> Vec<u8> {
-    [&[SEGMENT_TABLE][..], &segment.to_be_bytes()].concat()
-}
-
-fn decode_segment(key: &[u8]) -> Result<u32, KeyValueError> {
-    key.get(1..).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes).ok_or_else(damaged)
-}
-
-fn decode_use(value: &[u8]) -> Result<u64, KeyValueError> {
-    value.try_into().map(u64::from_le_bytes).map_err(|_| damaged())
 }
 
 fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {

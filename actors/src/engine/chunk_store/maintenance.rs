@@ -27,6 +27,8 @@ pub struct StoredChunk {
     pub checksum: Digest,
     /// The space that the chunk uses on disk, in bytes.
     pub bytes: u64,
+    /// True if the segment file of the chunk was missing or too short when the store was opened.
+    pub is_lost: bool,
 }
 
 /// What reads of the disk have found since the process started.
@@ -44,6 +46,19 @@ impl ChunkStore {
     /// Counts a chunk that was read completely and is intact.
     pub fn count_check(&self) {
         self.shared.intact.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that the disk has returned the right bytes of a chunk. Returns true if the chunk counted as damaged until now.
+    #[must_use]
+    pub fn found_intact(&self, key: &RecordKey) -> bool {
+        self.shared.damaged.remove(key)
+    }
+
+    /// Returns true if the store may lack chunks that it had when it last ran: a segment file is missing or too short, or the
+    /// index was rebuilt.
+    #[must_use]
+    pub fn may_have_lost_chunks(&self) -> bool {
+        self.shared.may_have_lost
     }
 
     /// Returns what reads of the disk have found since the process started.
@@ -119,12 +134,16 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<StoredChunk>, StoreError> {
-        let chunk = |record: &IndexedRecord| StoredChunk {
+        let chunk = |shared: &SharedStore, record: &IndexedRecord| StoredChunk {
             key: record.key,
             checksum: record.location.checksum,
             bytes: record.location.layout.record_length,
+            is_lost: shared.damaged.short_segments.has_lost(&record.location),
         };
-        self.look_up(move |shared| Ok(shared.index.list(after, limit)?.iter().map(chunk).collect())).await
+        self.look_up(move |shared| {
+            Ok(shared.index.list(after, limit)?.iter().map(|record| chunk(shared, record)).collect())
+        })
+        .await
     }
 
     /// Returns those of these chunks that are not in the store.
@@ -193,7 +212,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
-        self.save(move |index| index.save_scrubbed(last)).await
+        self.save(SharedStore::make_room_for_index, move |index| index.save_scrubbed(last)).await
     }
 
     /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
@@ -209,7 +228,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
     pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
-        self.save(move |index| index.save_log_position(position)).await
+        self.save(SharedStore::make_room_for_index, move |index| index.save_log_position(position)).await
     }
 
     /// Reads the index.
@@ -226,12 +245,13 @@ impl ChunkStore {
     /// Makes a small change of the index, unless the disk has no room for it.
     async fn save(
         &self,
+        make_room: fn(&SharedStore) -> Result<(), StoreError>,
         change: impl FnOnce(&ChunkIndex) -> Result<(), KeyValueError> + Send + 'static,
     ) -> Result<(), StoreError> {
         self.shared.check()?;
         let shared = self.shared.clone();
         let save = move || {
-            shared.make_room_for_index()?;
+            make_room(&shared)?;
             change(&shared.index).map_err(|error| shared.fail(&error, "save the index"))
         };
         self.shared.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
@@ -251,6 +271,6 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_freed(&self, before: u64) -> Result<(), StoreError> {
-        self.save(move |index| index.save_freed(before)).await
+        self.save(SharedStore::make_room_for_deletion, move |index| index.save_freed(before)).await
     }
 }

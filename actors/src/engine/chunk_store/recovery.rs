@@ -13,6 +13,9 @@
 //! it knows them from their header, their trailer or the index. It frees nothing there, because the disk may be able to
 //! read them later. If the disk can read nothing, the start fails.
 //!
+//! The index is also compared with the directory. Files that it does not know are scanned, and records whose file is missing
+//! or too short count as damaged ([`ShortSegments`]).
+//!
 //! Recovery also frees the disk space that unfinished writes, deletions and replaced records have left.
 
 use super::StoreError;
@@ -20,6 +23,7 @@ use super::damaged::DamagedRecords;
 use super::deletion::close_holes;
 use super::identity::{self, Identity};
 use super::index::{ChunkIndex, IndexedRecord, Location, Totals};
+use super::lost::ShortSegments;
 use super::record::{Header, Owner, PAGE_BYTES, Position, RecordKey, Trailer};
 use super::scan::{Defect, Found, Scan};
 use super::segment::{self, Segments};
@@ -48,6 +52,8 @@ pub struct Recovered {
     pub open_holes: Vec<IndexedRecord>,
     /// The number of the segment file that will be created for the next record.
     pub next_segment: u32,
+    /// True if the store may lack chunks that it had when it last ran.
+    pub may_have_lost: bool,
 }
 
 impl From<io::Error> for StoreError {
@@ -103,19 +109,23 @@ pub fn recover(
         damaged: DamagedRecords::new(reports),
         skipped: Vec::new(),
     };
-    for number in numbers.iter().copied().filter(|number| *number >= from.segment) {
+    // An earlier file without indexed records is empty, unless it was away while the index was rebuilt.
+    let indexed = index.segment_uses()?;
+    for number in numbers.iter().copied().filter(|number| *number >= from.segment || !indexed.contains_key(number)) {
         let offset = if number == from.segment { from.offset } else { 0 };
         recovery.take_segment(scope, &**disk, identity.owner, Position { segment: number, offset })?;
     }
     recovery.commit()?;
     recovery.report_skipped()?;
-    let Recovery { totals, damaged, .. } = recovery;
+    let Recovery { totals, mut damaged, .. } = recovery;
+    damaged.short_segments = ShortSegments::find(&**disk, &index)?;
+    let may_have_lost = !damaged.short_segments.is_empty() || !has_index && identity.membership.is_some();
     let open_holes = close_holes(&segments, &index, identity.owner, index.holes()?)?;
     let next_segment = numbers.last().map_or(0, |last| last + 1).max(from.segment + u32::from(from.offset > 0));
     let next_segment = next_segment.max(totals.next_segment);
     index.save_checkpoint(Position { segment: next_segment, offset: 0 })?;
     identity.restore_files(&**disk);
-    Ok(Recovered { lock, identity, index, damaged, totals, open_holes, next_segment })
+    Ok(Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, may_have_lost })
 }
 
 fn load_identity(disk: &dyn Disk, fresh: Owner, empty: bool) -> Result<Identity, StoreError> {

@@ -4,7 +4,7 @@
 
 use super::record::{HEADER_BYTES, Header, PAGE_BYTES, State, ZERO_PAGE};
 use crate::engine::disk::{Disk, DiskFile};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::ops::Range;

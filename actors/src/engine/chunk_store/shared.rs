@@ -23,8 +23,9 @@ use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_core::wire::metadata::StorageLoad;
+use dfs_transport::gauge::Gauge;
+use dfs_transport::lock::{Mutex, MutexGuard};
 use dfs_transport::world::{Lane, Scope};
-use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -70,6 +71,16 @@ pub struct SharedStore {
     pub next_sequence: AtomicU64,
     /// Bytes of records that were written since the last checkpoint of the index.
     pub unsaved_bytes: AtomicU64,
+    /// The size that the file `SPARE` should have, in bytes.
+    pub spare_bytes: AtomicU64,
+    /// True if the start has found that the store may lack chunks that it had before.
+    pub may_have_lost: bool,
+    /// The jobs that begin a write, and have not ended.
+    pub beginnings: Gauge,
+    /// The jobs that look at the free space, and have not ended.
+    pub space_checks: Gauge,
+    /// True while the disk does not respond.
+    pub hangs: watch::Sender<bool>,
     pub failed: watch::Sender<bool>,
     /// True once the store accepts no more requests.
     pub closed: AtomicBool,
@@ -87,7 +98,7 @@ impl SharedStore {
         first_sequence: u64,
         now: Instant,
     ) -> SharedStore {
-        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment } = recovered;
+        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, may_have_lost } = recovered;
         let space = Space::new(settings.reserve_bytes);
         space.refresh(now, &*disk, 0);
         SharedStore {
@@ -113,6 +124,11 @@ impl SharedStore {
             read_errors: AtomicU64::new(0),
             next_sequence: AtomicU64::new(first_sequence),
             unsaved_bytes: AtomicU64::new(0),
+            spare_bytes: AtomicU64::new(0),
+            may_have_lost,
+            beginnings: Gauge::default(),
+            space_checks: Gauge::default(),
+            hangs: watch::Sender::new(false),
             failed: watch::Sender::new(false),
             closed: AtomicBool::new(false),
             writes_closed: AtomicBool::new(false),
@@ -153,7 +169,7 @@ impl SharedStore {
     /// Returns a writer with its own region of a segment, or the chunk's checksum if the chunk is already stored. If
     /// the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
     pub fn begin(self: &Arc<Self>, claim: WriteClaim, length: u32, now: Instant) -> Result<BeginWrite, StoreError> {
-        let key = claim.key();
+        let (key, _unfinished) = (claim.key(), self.beginnings.enter());
         // The claim was made before this lookup, so the index has the record of any earlier writer.
         let present = self.index.get(&key).map_err(|error| self.fail(&error, "read the index"))?;
         if let Some(held) = present
@@ -322,6 +338,12 @@ impl SharedStore {
 
     /// Updates the known free space of the file system. Blocks the thread.
     pub fn look_at_space(&self, now: Instant) {
+        let _unfinished = self.space_checks.enter();
+        if self.check().is_ok()
+            && let Err(error) = self.refill_spare()
+        {
+            tracing::debug!(%error, "cannot hold space for the next backup; trying again later");
+        }
         let tail = self.tail.lock();
         self.space.refresh(now, &*self.disk, tail.unused_bytes());
     }
@@ -338,8 +360,8 @@ impl SharedStore {
     pub fn load(&self) -> StorageLoad {
         let totals = *self.totals.lock();
         let (capacity_bytes, available_bytes) = self.space.capacity_and_available();
+        let disk_hangs = self.is_hanging();
         StorageLoad {
-            disk_errors: 0,
             file_system: self.disk.file_system(),
             capacity_bytes,
             available_bytes,
@@ -347,12 +369,9 @@ impl SharedStore {
             chunk_count: totals.chunks,
             writes: u32::try_from(self.claims.writers()).unwrap_or(u32::MAX),
             reads: self.reads.load(Ordering::Relaxed),
-            refuses_chunks: self.check().is_err() || available_bytes < u64::from(CHUNK_BYTES_DEFAULT),
-            pending_copies: 0,
-            backup_age_ms: None,
-            unknown_chunks: 0,
-            unknown_bytes: 0,
-            certificate_expires: None,
+            refuses_chunks: self.check().is_err() || disk_hangs || available_bytes < u64::from(CHUNK_BYTES_DEFAULT),
+            disk_hangs,
+            ..StorageLoad::default()
         }
     }
 }

@@ -4,7 +4,8 @@
 //! that a segment has allocated but does not use yet counts as free.
 
 use crate::engine::disk::Disk;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,6 +24,8 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 /// Tracks how many bytes of the file system are free for chunks.
 pub struct Space {
     reserve_bytes: Option<u64>,
+    /// The bytes that the file `SPARE` lacks. Chunks leave them free too.
+    owed_bytes: AtomicU64,
     reading: Mutex<Reading>,
 }
 
@@ -39,7 +42,12 @@ impl Space {
     /// that chunks leave free. `None` means 1 GiB or 5 % of the file system, whichever is larger.
     #[must_use]
     pub fn new(reserve_bytes: Option<u64>) -> Space {
-        Space { reserve_bytes, reading: Mutex::default() }
+        Space { reserve_bytes, owed_bytes: AtomicU64::new(0), reading: Mutex::default() }
+    }
+
+    /// Keeps this many bytes free in addition to the reserve.
+    pub fn set_owed(&self, bytes: u64) {
+        self.owed_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns true if [`Space::refresh`] would do nothing.
@@ -95,6 +103,7 @@ impl Space {
     }
 
     fn reserve(&self, capacity: u64) -> u64 {
-        self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART))
+        let reserve = self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));
+        reserve.saturating_add(self.owed_bytes.load(Ordering::Relaxed))
     }
 }

@@ -5,7 +5,7 @@
 
 use super::record::{Position, RecordKey};
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

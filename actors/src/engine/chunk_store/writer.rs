@@ -110,7 +110,8 @@ impl ChunkWriter {
         // If this call is cancelled, the piece is lost.
         self.failure = Some(StoreError::Stopping);
         self.settle().await?;
-        let permit = self.shared.write_permits.clone().acquire_owned().await.map_err(|_| StoreError::Stopping)?;
+        let permit = self.shared.unless_hanging(self.shared.write_permits.clone().acquire_owned()).await?;
+        let permit = permit.map_err(|_| StoreError::Stopping)?;
         self.failure = None;
         let (shared, segment) = (self.shared.clone(), self.region.segment.clone());
         let (result, posted) = oneshot::channel();
@@ -154,7 +155,7 @@ impl ChunkWriter {
         let ChunkWriter { shared, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
         shared.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
-        outcome.await.unwrap_or(Err(StoreError::Stopping))
+        shared.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
     }
 
     fn check(&mut self) -> Result<(), StoreError> {
@@ -170,7 +171,8 @@ impl ChunkWriter {
     /// Waits for the current write job, if there is one.
     async fn settle(&mut self) -> Result<(), StoreError> {
         let Some(posted) = &mut self.posted else { return Ok(()) };
-        let outcome = posted.await.unwrap_or(Err(StoreError::Stopping));
+        let outcome = self.shared.unless_hanging(posted).await;
+        let outcome = outcome.and_then(|outcome| outcome.unwrap_or(Err(StoreError::Stopping)));
         self.posted = None;
         outcome.map_err(|error| self.broken(error))
     }

@@ -4,8 +4,8 @@
 //! small pages, direct IO gives disks many small requests, and some are then slower than through the page cache.
 
 use dfs_core::limit::DISK_PIECE_BYTES;
+use dfs_transport::lock::Mutex;
 use memmap2::{Advice, MmapMut};
-use parking_lot::Mutex;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::LazyLock;
 

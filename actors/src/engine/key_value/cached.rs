@@ -7,7 +7,7 @@
 //! snapshot uses the value only if it includes that commit. Scans do not use the cache.
 
 use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pages, Pair, Pairs};
-use parking_lot::RwLock;
+use dfs_transport::lock::RwLock;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use std::ops::Bound;

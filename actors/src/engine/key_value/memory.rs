@@ -3,7 +3,7 @@
 use super::{
     Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs, is_empty_range,
 };
-use parking_lot::{Mutex, RwLock};
+use dfs_transport::lock::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;

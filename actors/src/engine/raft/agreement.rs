@@ -6,7 +6,7 @@
 
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::meta::Changes;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 

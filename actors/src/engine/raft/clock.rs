@@ -6,7 +6,7 @@
 
 use dfs_core::position::LeadershipId;
 use dfs_core::time::ClusterTime;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use tokio::time::Instant;
 
 /// Advances cluster time, the clock that all metadata nodes share, while this node is the leader. Also names its terms.

@@ -8,7 +8,7 @@ use super::members::MemberView;
 use super::state_machine::StateMachine;
 use dfs_core::id::NodeId;
 use dfs_core::refusal::Refusal;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::BTreeSet;
 
 /// Free space below which a disk counts as nearly full, in addition to the space for snapshots.

@@ -66,6 +66,7 @@ fn summary() -> ClusterSummary {
         restorable_bytes: 3 << 20,
         delete_grace_ms: 24 * 3_600_000,
         pending_deletion_bytes: 1 << 20,
+        freeing_waits: None,
         storage_nodes: 4,
         storage_alive: 1,
         storage_suspect: 1,

@@ -56,6 +56,15 @@ pub struct Chunk {
     checksum: Digest,
     holders: BTreeSet<NodeId>,
     verified: BTreeSet<NodeId>,
+    bad: Option<NodeId>,
+}
+
+impl Chunk {
+    /// Adds copies, except a bad one. Forgets the bad one if there are others.
+    fn add(&mut self, nodes: &[NodeId]) {
+        self.holders.extend(nodes.iter().filter(|node| Some(**node) != self.bad));
+        self.bad = self.bad.filter(|_| self.holders.is_empty());
+    }
 }
 
 const QUORUM: usize = 2;
@@ -491,19 +500,21 @@ impl Model {
                 (OrderOutcome::Done { .. }, Some(copy)) if copy.target.0 > self.nodes => {}
                 (OrderOutcome::Done { .. }, copy) => {
                     if let Some(copy) = copy {
-                        let is_new = chunk.holders.insert(copy.target);
+                        let is_new = !chunk.holders.contains(&copy.target);
+                        chunk.add(&[copy.target]);
                         let replaced = copy.replaces.filter(|node| *node != copy.target);
                         if let Some(replaced) = replaced.filter(|_| is_new || chunk.holders.len() > 3) {
                             chunk.holders.remove(&replaced);
                         }
                     }
+                    chunk.holders.extend(chunk.bad.take_if(|bad| *bad == reporter));
                     chunk.verified.insert(reporter);
                 }
                 (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) if chunk.holders.len() > 1 => {
                     chunk.holders.remove(&reporter);
                 }
-                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) => {
-                    chunk.verified.remove(&reporter);
+                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) if chunk.holders.contains(&reporter) => {
+                    chunk.bad = chunk.holders.pop_first();
                 }
                 _ => {}
             }
@@ -596,7 +607,7 @@ impl Upload {
             if !fits(known.epoch) || known.checksum != told.checksum || known.length != told.length {
                 return Err(Refusal::BadReport);
             }
-            known.holders.extend(&told.holders);
+            known.add(&told.holders);
             return Ok(());
         }
         let (current, _) = group.current();
@@ -610,26 +621,31 @@ impl Upload {
         }
         let holders = told.holders.iter().copied().collect();
         let verified = BTreeSet::new();
-        let chunk = Chunk { epoch: epoch.0, length: told.length, checksum: told.checksum, holders, verified };
+        let chunk =
+            Chunk { epoch: epoch.0, length: told.length, checksum: told.checksum, holders, verified, bad: None };
         self.chunks.insert(told.index.0, chunk);
         Ok(())
     }
 
     fn locate(&self, file: FileId, group: GroupIndex) -> GroupLocations {
-        let mut held = BTreeMap::<NodeId, (ChunkMask, ChunkMask)>::new();
+        let mut held = BTreeMap::<NodeId, (ChunkMask, ChunkMask, ChunkMask)>::new();
         let mut chunks = Vec::new();
         for (index, chunk) in self.chunks.range(group.chunk(0).0..=group.chunk(15).0) {
             chunks.push(ChunkLocation { epoch: Epoch(chunk.epoch), checksum: chunk.checksum });
+            let slot = ChunkMask::of(ChunkIndex(*index).slot());
+            if let Some(node) = chunk.bad {
+                let (_, bad, _) = held.entry(node).or_default();
+                *bad = bad.union(slot);
+            }
             for node in &chunk.holders {
-                let slot = ChunkMask::of(ChunkIndex(*index).slot());
-                let (held, verified) = held.entry(*node).or_default();
+                let (held, _, verified) = held.entry(*node).or_default();
                 *held = held.union(slot);
                 if chunk.verified.contains(node) {
                     *verified = verified.union(slot);
                 }
             }
         }
-        let holder = |(node, (held, verified))| GroupHolder { node, held, verified };
+        let holder = |(node, (held, bad, verified))| GroupHolder { node, held, bad, verified };
         let (epoch, _) = self.groups[group.0 as usize].current();
         GroupLocations {
             blob: BlobId { file, random: RANDOM },

@@ -4,7 +4,7 @@ use super::super::record::Counters;
 use super::group_index::scan;
 use super::*;
 use crate::limit::{COMMAND_BYTES_MAX, RECEIPTS_KEPT_MAX, REPORTS_PER_HEARTBEAT_MAX};
-use crate::repair::ScanRange;
+use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 
 /// A receipt of a copy to `target` in `incarnation`, of a chunk in the first group with content 0.
@@ -150,7 +150,7 @@ fn copies_are_verified_until_their_node_restarts() {
 }
 
 #[test]
-fn a_copy_that_its_node_reports_as_damaged_is_removed_unless_it_is_the_last() {
+fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_the_last() {
     let mut machine = Machine::with_nodes(3);
     let file = machine.upload("a", 1).file;
     let damaged = |outcome| Receipt { outcome, ..verified(file, 0) };
@@ -161,9 +161,34 @@ fn a_copy_that_its_node_reports_as_damaged_is_removed_unless_it_is_the_last() {
     record(&mut machine, 1, vec![verified(file, 0)]);
     assert_eq!(holders(&machine, file), [(1, 1, 1)]);
     record(&mut machine, 1, vec![damaged(OrderOutcome::SourceMissing)]);
-    assert_eq!(holders(&machine, file), [(1, 1, 0)], "it stays, but is not verified any more");
+    assert_eq!(holders(&machine, file), [(1, 0, 0)], "it stays, but does not count");
+    assert_eq!(machine.locate(file)[0].holders[0].bad.0, 1);
     let kept: Vec<_> = receipts(&machine.state, None, 9).unwrap();
-    assert_eq!(kept.iter().map(|(_, it)| &it.change).collect::<Vec<_>>(), [&CopyChange::Damaged]);
+    assert_eq!(kept.iter().map(|(_, it)| &it.change).collect::<Vec<_>>(), [&CopyChange::Damaged, &CopyChange::Missing]);
+}
+
+#[test]
+fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact() {
+    let mut machine = Machine::with_nodes(3);
+    let file = machine.upload("a", 1).file;
+    let copies = |machine: &Machine| {
+        let groups = group_facts(&machine.state, &[(file, GroupIndex(0))]).unwrap();
+        groups[0].chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts, copy.bad)).collect::<Vec<_>>()
+    };
+    let found = Receipt::of_damage(chunk_id(file, ChunkIndex(0)), Epoch(1));
+    record(&mut machine, 2, vec![found.clone()]);
+    record(&mut machine, 1, vec![found.clone()]);
+    assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
+    assert_eq!(scan(&machine, ScanRange::Needing(RecordedNeed::Copies), 9).len(), 1);
+    record(&mut machine, 1, vec![Receipt { outcome: found.outcome, ..verified(file, 0) }, found.clone()]);
+    assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Checked))]);
+    machine.register(1, 50, 1).unwrap();
+    assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
+    record(&mut machine, 1, vec![verified(file, 0)]);
+    assert_eq!(copies(&machine), [(1, true, None)]);
+    record(&mut machine, 1, vec![found]);
+    record(&mut machine, 2, vec![made(file, 0, 2, 1, None)]);
+    assert_eq!(copies(&machine), [(2, true, None)], "a better copy takes its place");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::NodeMode;
 use crate::capacity::UsableSpace;
 use crate::health::Problem;
-use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, RequestId, Role, StoreId};
+use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, RequestId, Role, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
@@ -176,8 +176,16 @@ pub struct StorageLoad {
     pub writes: u32,
     /// Number of chunk reads in progress on the node.
     pub reads: u32,
-    /// True if the node refuses new chunks, because its disk is full or failed.
+    /// True if the node refuses new chunks, because its disk is full, has failed or hangs.
     pub refuses_chunks: bool,
+    /// True if the node's disk does not respond.
+    pub disk_hangs: bool,
+    /// True if the node has not compared its chunks with the metadata since its start. Some may be missing.
+    pub is_unchecked: bool,
+    /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored any.
+    pub backup_bytes: u64,
+    /// True if the node should keep backups of the metadata, and the last one did not fit on its disk.
+    pub lacks_room_for_backup: bool,
     /// Number of copies that the node still has to make on other nodes, or to report.
     pub pending_copies: u64,
     /// Milliseconds since the node has stored a backup of the metadata; absent if its process has not stored any.
@@ -247,6 +255,8 @@ pub struct ClusterSummary {
     /// Total size of the content that no file uses any more and that storage nodes have not deleted yet, in bytes and
     /// without replication.
     pub pending_deletion_bytes: u64,
+    /// What the deletion of that content waits for; absent if there is none, or if the leader has not looked yet.
+    pub freeing_waits: Option<FreeingWait>,
     /// Number of replicas on live storage nodes that belong to other histories of the metadata, as far as the nodes have looked.
     pub unknown_chunks: u64,
     /// Bytes on disk that these replicas use.
@@ -283,6 +293,27 @@ pub struct ClusterSummary {
     pub repair: RepairSummary,
     /// Number of zones, racks and hosts of the storage nodes that are not draining.
     pub domains: [usize; 3],
+}
+
+/// Why the space of deleted files is not free yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FreeingWait {
+    /// No backup of the metadata lists the content as freed yet.
+    Backup,
+    /// Repair may still be copying the content.
+    RepairCopies,
+    /// This storage node, and maybe others, have not deleted the content yet.
+    Node(NodeId),
+}
+
+impl fmt::Display for FreeingWait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FreeingWait::Backup => f.write_str("the next backup of the metadata"),
+            FreeingWait::RepairCopies => f.write_str("the end of running repair copies"),
+            FreeingWait::Node(node) => write!(f, "{}", NodeName::storage(*node)),
+        }
+    }
 }
 
 /// A storage node that is not alive, is not active, refuses chunks, or is slow.

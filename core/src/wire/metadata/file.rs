@@ -216,8 +216,18 @@ pub struct GroupHolder {
     pub node: NodeId,
     /// The chunks of which the node has a copy.
     pub held: ChunkMask,
+    /// The chunks whose last copy was on the node, and is damaged or missing. None of them is in `held`.
+    pub bad: ChunkMask,
     /// The chunks whose copies the node has read back and checked since its process started.
     pub verified: ChunkMask,
+}
+
+impl GroupHolder {
+    /// Returns the chunks that readers try on the node. Parts of a bad copy may be intact, or its disk may have recovered.
+    #[must_use]
+    pub fn worth_trying(&self) -> ChunkMask {
+        self.held.union(self.bad)
+    }
 }
 
 /// Deletes a committed file.

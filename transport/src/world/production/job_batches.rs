@@ -7,7 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "the one owner of threads")]
 
 use super::{Delivery, Job, Scope, perform};
-use parking_lot::Mutex;
+use crate::lock::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

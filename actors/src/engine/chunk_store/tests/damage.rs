@@ -11,6 +11,7 @@ use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobId, ChunkId, Epoch, GroupIndex};
 use dfs_core::wire::membership::Report;
 use dfs_transport::world::World;
+use std::io::IoSlice;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -88,6 +89,51 @@ async fn a_segment_that_is_cut_short_costs_only_what_is_cut() {
     assert_eq!(get(&store, chunk(2), Epoch(1)).await.err(), Some(StoreError::Missing));
     assert!(get(&store, chunk(1), Epoch(1)).await.is_ok());
     assert_eq!(store.load().chunk_count, 2);
+}
+
+#[tokio::test]
+async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
+    let world = World::production("test");
+    for (length, lost) in [(None, &[0, 1, 2, 3][..]), (Some(50_000), &[2, 3])] {
+        let machine = Machine::new();
+        filled(&machine, &world).await.close().await;
+        let store = open(machine.place(&world)).await;
+        assert!(!store.may_have_lost_chunks());
+        put(&store, chunk(4), Epoch(1), b"in the next segment").await.unwrap();
+        store.close().await;
+        let saved = machine.with_file(&path(0), |bytes| bytes.clone());
+        match length {
+            Some(length) => machine.with_file(&path(0), |bytes| bytes.truncate(length)),
+            None => machine.disk().remove(&path(0)).unwrap(),
+        }
+        let store = open(machine.place(&world)).await;
+        let found = store.list(None, 9).await.unwrap().into_iter().filter(|stored| stored.is_lost);
+        assert!(found.map(|stored| stored.key.chunk).eq(lost.iter().copied().map(chunk)), "{length:?}");
+        assert!(store.may_have_lost_chunks());
+        put(&store, chunk(3), Epoch(1), &content(3, 10)).await.unwrap();
+        assert_eq!(get(&store, chunk(3), Epoch(1)).await.unwrap(), content(3, 10));
+        store.close().await;
+        machine.disk().open(&path(0), true).unwrap().write_at(0, &[IoSlice::new(&saved)]).unwrap();
+        let store = open(machine.place(&world)).await;
+        assert!(!store.may_have_lost_chunks(), "the file is back");
+        assert_eq!(get(&store, chunk(2), Epoch(1)).await.unwrap(), content(2, 150_000));
+    }
+}
+
+#[tokio::test]
+async fn a_segment_that_returns_after_the_index_was_rebuilt_is_used() {
+    let world = World::production("test");
+    let machine = Machine::new();
+    filled(&machine, &world).await.close().await;
+    let store = open(machine.place(&world)).await;
+    put(&store, chunk(4), Epoch(1), b"in the next segment").await.unwrap();
+    store.close().await;
+    machine.disk().rename(&path(0), "away").unwrap();
+    machine.lose_index();
+    open(machine.place(&world)).await.close().await;
+    machine.disk().rename("away", &path(0)).unwrap();
+    let store = open(machine.place(&world)).await;
+    assert_eq!(get(&store, chunk(2), Epoch(1)).await.unwrap(), content(2, 150_000));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use crate::engine::disk::{Disk, DiskFile};
 use crate::engine::raft::codec::{CodecError, LogIdForm};
 use crate::engine::raft::{self, open_directory};
 use dfs_core::id::NodeId;
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::Range;

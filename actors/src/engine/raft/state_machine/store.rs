@@ -18,7 +18,7 @@ use crate::engine::raft::snapshot::{SnapshotFile, StatePosition};
 use crate::engine::raft::types::{LogId, StoredMembership};
 use crate::engine::raft::view::StoreView;
 use dfs_core::meta::{SECRET_KEY, StateError, StorageNodes};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;

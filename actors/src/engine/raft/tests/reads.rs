@@ -91,7 +91,7 @@ async fn slow_scans_leave_threads_for_other_reads() {
     let cluster = Cluster::start(1).await;
     let (leader, _) = settled(&cluster).await;
     let (begun, (release, held)) = (Arc::new(AtomicU64::new(0)), std::sync::mpsc::channel::<()>());
-    let held = Arc::new(parking_lot::Mutex::new(held));
+    let held = Arc::new(dfs_transport::lock::Mutex::new(held));
     let scans = (0..3 * METADATA_SCANS_MAX).map(|_| {
         let (begun, held) = (begun.clone(), held.clone());
         leader.read(move |view| {

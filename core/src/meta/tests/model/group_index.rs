@@ -16,7 +16,10 @@ impl Model {
 
     /// Returns the groups that a node has copies of.
     pub fn placed_on(&self, node: NodeId) -> Groups {
-        self.grouped().filter(|(_, chunk)| chunk.holders.contains(&node)).map(|(group, _)| group).collect()
+        self.grouped()
+            .filter(|(_, chunk)| chunk.holders.contains(&node) || chunk.bad == Some(node))
+            .map(|(group, _)| group)
+            .collect()
     }
 
     /// Returns the groups with missing copies, and the others in which repair has checked only some copies of a chunk.

@@ -1,0 +1,165 @@
+//! Compares what `status` reports with what the simulator knows.
+//!
+//! The simulator looks for *defects* in the data of the machines: a chunk of a file whose nodes have all reported that their
+//! copy is bad and have no intact one, and a metadata node whose log stays behind. The leader needs some time to notice a
+//! defect. After that, its summary must not be healthy. The leader is only asked while there is a defect.
+
+use super::TestCluster;
+use crate::inspect::{ClusterView, whole_records};
+use crate::verdict::{AnyError, Failure, Verdict};
+use dfs_actors::engine::chunk_store::inspect::RecordKey;
+use dfs_actors::engine::raft::inspect::commands;
+use dfs_client::Client;
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::meta::Command;
+use dfs_core::wire::membership::OrderOutcome;
+use dfs_core::wire::metadata::ClusterSummary;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Name of the promise that `status` is not healthy while the cluster has a defect that it can know.
+pub const STATUS_IS_HONEST: &str = "status-is-honest";
+
+/// Time for which a defect must have lasted before the leader is asked, and between two requests.
+const ASK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum time for which the summary can stay healthy after that.
+const HEALTHY_MAX: Duration = Duration::from_secs(20);
+/// Maximum time to wait for a summary. There may be no leader.
+const SUMMARY_WAIT: Duration = Duration::from_millis(500);
+
+/// Something that the cluster must report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Defect {
+    NoIntactCopy(RecordKey),
+    /// The log of one of `nodes` metadata nodes ends with the entry `last`, although later ones are committed.
+    StuckLog {
+        node: NodeId,
+        last: Option<u64>,
+        nodes: usize,
+    },
+}
+
+impl Defect {
+    /// Returns true if the summary should show this defect, and does not.
+    fn is_hidden_by(self, summary: &ClusterSummary) -> bool {
+        // After a recovery, the other nodes are no members until they have joined again.
+        let may_be_outside = matches!(self, Defect::StuckLog { nodes, .. } if nodes > summary.metadata_nodes as usize);
+        summary.is_healthy() && !may_be_outside
+    }
+}
+
+impl fmt::Display for Defect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Defect::NoIntactCopy(key) => write!(f, "chunk {key} has no intact copy"),
+            Defect::StuckLog { node, last, .. } => {
+                write!(f, "{} is stuck at entry {last:?}", NodeName::metadata(*node))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct DefectTimes {
+    ask_at: Instant,
+    /// Since when all summaries were healthy.
+    healthy_since: Option<Instant>,
+}
+
+/// The defects of a cluster. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct KnownDefects(Rc<RefCell<BTreeMap<Defect, DefectTimes>>>);
+
+impl KnownDefects {
+    /// Asks the leader for its summary if a defect is due.
+    ///
+    /// # Errors
+    /// The summary has been healthy for too long.
+    pub async fn check_status(&self, client: &Client) -> Verdict {
+        let now = Instant::now();
+        if self.0.borrow().values().all(|times| times.ask_at > now) {
+            return Ok(());
+        }
+        let summary = timeout(SUMMARY_WAIT, client.status()).await.ok().and_then(Result::ok);
+        for (defect, times) in self.0.borrow_mut().iter_mut().filter(|(_, times)| times.ask_at <= now) {
+            let is_healthy = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
+            let healthy_since = is_healthy.then(|| times.healthy_since.unwrap_or(now));
+            *times = DefectTimes { ask_at: now + ASK_INTERVAL, healthy_since };
+            if let Some(time) = healthy_since.map(|since| now - since).filter(|time| *time >= HEALTHY_MAX) {
+                let detail = format!("{defect}, and status has been healthy for {time:?}");
+                return Err(Failure::correctness(STATUS_IS_HONEST, detail).into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl TestCluster {
+    /// Returns the defects that the last check of the invariants has found.
+    #[must_use]
+    pub fn defects(&self) -> KnownDefects {
+        self.defects.clone()
+    }
+
+    /// Updates the defects from the data that the invariants have just read.
+    pub(super) fn find_defects(&self) -> Verdict {
+        let view = self.invariants.view();
+        let mut known = self.defects.0.borrow_mut();
+        let mut found = TestCluster::stuck_logs(view);
+        found.extend(self.lost_chunks(view)?);
+        known.retain(|defect, _| found.contains(defect));
+        self.tally.checked(STATUS_IS_HONEST, known.len() as u64);
+        for defect in found {
+            known.entry(defect).or_insert(DefectTimes { ask_at: Instant::now() + ASK_INTERVAL, healthy_since: None });
+        }
+        Ok(())
+    }
+
+    fn stuck_logs(view: &ClusterView) -> BTreeSet<Defect> {
+        let committed = view.newest_state.as_ref().map(|state| state.applied.index);
+        let ends = view.metadata.iter().map(|(node, log)| (*node, log.last().map(|last| last.index)));
+        ends.filter(|(_, last)| *last < committed)
+            .map(|(node, last)| Defect::StuckLog { node, last, nodes: view.metadata.len() })
+            .collect()
+    }
+
+    fn lost_chunks(&self, view: &ClusterView) -> Result<Vec<Defect>, AnyError> {
+        let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
+        let mut lost = Vec::new();
+        for known in state.chunks.values() {
+            let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
+            let has_name =
+                || state.tables.files.get(&key.chunk.blob.file).is_some_and(|file| file.committed().is_some());
+            if known.holders.iter().all(|node| self.losses.contains(*node, &key)) && has_name() {
+                let mut is_lost = true;
+                for node in &known.holders {
+                    is_lost = is_lost && self.has_reported(*node, key) && !self.has_intact(*node, key)?;
+                }
+                lost.extend(is_lost.then_some(Defect::NoIntactCopy(key)));
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Returns true if a Raft log has the report of a storage node that its copy is damaged or missing.
+    fn has_reported(&self, node: NodeId, key: RecordKey) -> bool {
+        let logs = self.cluster.metadata.iter().map(|member| commands(&member.machine().disk().durable(), 0));
+        logs.filter_map(Result::ok).flatten().any(|command| {
+            let Command::RecordReceipts(reports) = command else { return false };
+            let mut receipts =
+                reports.receipts.iter().filter(|receipt| (receipt.chunk, receipt.epoch) == (key.chunk, key.epoch));
+            reports.reporter == node
+                && receipts
+                    .any(|receipt| matches!(receipt.outcome, OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing))
+        })
+    }
+
+    fn has_intact(&self, node: NodeId, key: RecordKey) -> Result<bool, AnyError> {
+        let disk = self.machine(NodeName::storage(node))?.disk().durable_copy();
+        Ok(whole_records(&*disk.mount())?.contains_key(&key))
+    }
+}

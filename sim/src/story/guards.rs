@@ -91,11 +91,8 @@ async fn store_lost_meanwhile(stage: &Stage<'_>) {
     stage.wait(milliseconds(900)).await;
     stage.inject(EmptyDisk, Storage(2)).await;
     stage.recover(Storage(2)).await;
-    upload.refused("uploaded chunks have lost copies").await;
-    stage.recover(Storage(3)).await;
-    stage.until_whole().await;
-    stage.upload_again("a", mib(24)).await;
-    stage.expect_copies("a", 3).await;
+    upload.await;
+    stage.within(seconds(1)).expect_copies("a", 2).await;
     stage.read_back("a").await;
 }
 

@@ -78,7 +78,9 @@ fn hint(error: &ClientError) -> Option<String> {
             "the command was suspended or idle for too long; look at the current state before you run it again"
         }
         ClientError::Refused(Refusal::CopiesPending { .. }) => "`dfs-cli status` shows what repair waits for",
-        ClientError::Refused(Refusal::CopiesLost) => "run the same command again; only the lost chunks are sent again",
+        ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
+            "run the same command again; only the lost chunks are sent again"
+        }
         _ => return None,
     };
     Some(hint.to_owned())

@@ -182,7 +182,7 @@ impl ClientError {
     /// Returns true if a commit has failed for good, but would succeed with a new upload of the same bytes.
     #[must_use]
     pub fn needs_new_upload(&self) -> bool {
-        matches!(self, ClientError::Refused(Refusal::TokenExpired | Refusal::CopiesLost))
+        matches!(self, ClientError::Refused(Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined))
     }
 
     /// Returns the [`ErrorKind`] of this error, which says what a caller can do.

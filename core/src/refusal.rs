@@ -138,6 +138,9 @@ pub enum Refusal {
         /// The storage nodes that should have stored the chunk but did not.
         failed: Vec<NodeId>,
     },
+    /// The upload cannot be committed, because a write needs more failure domains now than when its chunks were written.
+    #[error("uploaded chunks are on too few hosts, racks or zones, because the cluster has changed; upload again")]
+    CopiesConfined,
     /// The storage node's disk has no space for more chunks.
     #[error("the node's disk is full")]
     StoreFull,

@@ -24,6 +24,26 @@ impl StoreGenerations {
         Ok(self.verified(view, holder)?.is_some())
     }
 
+    /// Returns true if a chunk has all its copies, but in too few failure domains. This happens if a host joins during an
+    /// upload. Repair adds no copy to such a chunk.
+    pub fn is_confined(
+        &mut self,
+        view: &dyn StateReader,
+        group: &GroupRecord,
+        replication: u8,
+    ) -> Result<bool, StateError> {
+        for slot in group.known().without(self.safe(view, group, replication)?).slots() {
+            let mut copies = 0;
+            for holder in group.holders().iter().filter(|holder| holder.held.has(slot)) {
+                copies += usize::from(self.counts(view, holder)?);
+            }
+            if copies >= usize::from(replication) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the chunks of a group that have a write quorum of copies. Copies in earlier data directories
     /// of their nodes do not count.
     pub fn safe(

@@ -315,6 +315,9 @@ fn check_copies(
     let (mut generations, mut chunks) = (StoreGenerations::default(), 0);
     for index in 0..open.groups {
         let group: GroupRecord = read_referred(view, &key::group(file, GroupIndex(index)))?;
+        if generations.is_confined(view, &group, record.replication)? {
+            return Err(Refusal::CopiesConfined.into());
+        }
         let safe = generations.safe(view, &group, record.replication)?;
         let lacking = group.known().without(safe);
         if !lacking.without(generations.surviving(view, &group)?).is_empty() {

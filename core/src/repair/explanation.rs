@@ -93,6 +93,8 @@ pub fn explain(
     let judged = view.nodes.iter().map(|(node, facts)| (judge(*node, facts), facts.domains.overlap(&taken), *node));
     let best =
         judged.clone().filter(|(verdict, ..)| *verdict == NodeVerdict::Free).map(|(_, overlap, _)| overlap).min();
+    let waits = planned.held_back.first().map(|held| held.why).or(lacks);
+    let best = best.filter(|_| !matches!(waits, Some(WaitReason::HostAwaited | WaitReason::HostsTooFull)));
     let nodes = judged.map(|(verdict, overlap, node)| match verdict {
         NodeVerdict::Free if Some(overlap) > best => (NodeVerdict::SameDomain, node),
         verdict => (verdict, node),
@@ -103,7 +105,7 @@ pub fn explain(
         chunk: chunk.chunk,
         replication: group.replication,
         live: chunk.live(view.nodes),
-        waits: planned.held_back.first().map(|held| held.why).or(lacks),
+        waits,
         is_misplaced: chunk.is_misplaced(view.nodes),
         nodes,
     })

@@ -39,7 +39,7 @@ fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_
     machine.allocate(AllocateGroup { reports, ..allocate_request(file, 1, 0, 1) }, &[1, 2, 3]).unwrap();
     assert_eq!(commit(&mut machine.clone(), file, &[1, 2, 3]), Ok(()));
     join(&mut machine, 4, "b");
-    assert!(commit(&mut machine, file, &[1, 2, 3]).is_err());
+    assert_eq!(commit(&mut machine, file, &[1, 2, 3]), Err(Refusal::CopiesConfined));
     let request = LocateUpload { file, nonce: UploadNonce(1), first: GroupIndex(0), limit: 1 };
     assert_eq!(locate_upload(&machine.state, &request).unwrap()[0].chunks, []);
 }

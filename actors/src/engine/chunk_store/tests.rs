@@ -131,7 +131,7 @@ async fn segments_without_an_identity_are_left_alone() {
     assert_eq!(machine.with_file(&segment::path(0), |bytes| bytes.clone()), segment);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_start_reads_little_of_what_was_saved() {
     let world = World::production("test");
     let machine = Machine::new();
@@ -139,6 +139,8 @@ async fn a_start_reads_little_of_what_was_saved() {
     for number in 0..4 {
         put(&store, chunk(number), Epoch(1), &content(number, 1 << 20)).await.unwrap();
     }
+    // Not earlier: a paused clock runs ahead of the worker threads, so their writes seem to hang.
+    tokio::time::pause();
     // A checkpoint is written within ten seconds. While the store is idle, the paused clock advances by itself.
     for _ in 0..1000 {
         if store.shared.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire) == 0 {

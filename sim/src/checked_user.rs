@@ -119,7 +119,7 @@ impl CheckedUser<'_> {
         operation: impl Future<Output = T>,
     ) -> Result<T, AnyError> {
         self.shared.tally.checked(OPERATIONS_END, 1);
-        timeout(OPERATION_TIMEOUT, operation).await.map_err(|_| {
+        timeout(OPERATION_TIMEOUT, self.user.process().run(operation)).await.map_err(|_| {
             let detail = format!("user {}: {what} of {name} did not end within {OPERATION_TIMEOUT:?}", self.number);
             Failure::liveness(OPERATIONS_END, detail).into()
         })
@@ -182,8 +182,8 @@ impl CheckedUser<'_> {
         self.record(what, name, operation, async {
             let sending = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
             let result = match mode {
-                UploadMode::Vanishing(after) => timeout(after, sending).await.ok(),
-                UploadMode::Idle(_) => Some(sending.await),
+                UploadMode::Vanishing(after) => timeout(after, self.user.process().run(sending)).await.ok(),
+                UploadMode::Idle(_) => Some(self.user.process().run(sending).await),
                 _ => Some(self.finish(what, name, sending).await?),
             };
             let (outcome, message) = match result {

@@ -21,6 +21,8 @@ pub enum FaultKind {
     LostReplies,
     SlowLink,
     BadLink,
+    NarrowLink,
+    Starved,
     SlowDisk,
     StallingDisk,
     SlowSync,
@@ -46,7 +48,7 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
     (FaultKind::PowerCut, "power-cut", "A machine loses its power. Unsynced data is lost, torn or kept."),
     (FaultKind::Blackout, "blackout", "All machines lose their power at the same moment."),
     (FaultKind::Stop, "stop", "A node is stopped, as by SIGTERM, and started again later."),
-    (FaultKind::Pause, "pause", "A node is suspended, as by SIGSTOP, and resumed later."),
+    (FaultKind::Pause, "pause", "A node or a user is suspended, as by SIGSTOP, and resumed later."),
     (FaultKind::Isolate, "isolate", "A node is cut off from all other nodes, but not from users."),
     (FaultKind::CutOff, "cut-off", "A node is cut off from the other nodes of its role only."),
     (FaultKind::Unplug, "unplug", "A node is cut off from all nodes and users."),
@@ -54,6 +56,8 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
     (FaultKind::LostReplies, "lost-replies", "Packets from a node to users are lost, but their requests arrive."),
     (FaultKind::SlowLink, "slow-link", "The links of a node have a high delay and a low bandwidth."),
     (FaultKind::BadLink, "bad-link", "The links of a node lose, duplicate and reorder many packets."),
+    (FaultKind::NarrowLink, "narrow-link", "A node or a user has a link of 1 to 10 Mbit/s with a long queue."),
+    (FaultKind::Starved, "starved", "A node or a user gets a tenth of a CPU, in turns of 10 to 50 ms."),
     (FaultKind::SlowDisk, "slow-disk", "Each operation of a node's disk takes tens of milliseconds."),
     (FaultKind::StallingDisk, "stalling-disk", "Some operations of a node's disk take seconds."),
     (FaultKind::SlowSync, "slow-sync", "Each fsync of a metadata node takes 0.25 to 1 s."),
@@ -90,6 +94,11 @@ impl FaultKind {
     /// Describes the effect of this kind of fault in one sentence.
     pub fn sentence(self) -> &'static str {
         TABLE[self as usize].2
+    }
+
+    /// True if this kind of fault can also affect the client of a user.
+    pub fn affects_users(self) -> bool {
+        matches!(self, FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved)
     }
 
     /// True if a node with this kind of fault does not run until the fault is undone.
@@ -139,7 +148,7 @@ impl FaultKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// The affected node. Ignored for [`FaultKind::Blackout`], which affects all machines.
+    /// The affected node, or a user, which has the role of a client. Ignored for [`FaultKind::Blackout`], which affects all machines.
     pub node: NodeName,
     /// The receiver of the lost packets. Only used for [`FaultKind::Mute`].
     pub other: NodeName,

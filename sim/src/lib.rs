@@ -27,6 +27,7 @@ mod network;
 pub mod offload;
 mod operator;
 mod oracle;
+mod process;
 pub mod random;
 mod report;
 mod runner;

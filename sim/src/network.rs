@@ -126,7 +126,8 @@ impl SimNetwork {
         set(&mut self.state().links, (from, to), link);
     }
 
-    /// Changes all links of a machine, except directions with a setting of their own. `None` restores the default.
+    /// Gives a machine one link that all its peers share, except in directions with a setting of their own. `None` restores
+    /// the default.
     pub fn set_links_of(&self, machine: IpAddr, link: Option<Link>) {
         self.0.trace.record("link", format_args!("{machine} <> all {}", LinkText(link)));
         set(&mut self.state().links_of, machine, link);
@@ -282,10 +283,13 @@ impl NetworkState {
         let direction = (packet.from.ip(), packet.to.ip());
         self.statistics.sent += 1;
         self.statistics.sent_bytes += packet.payload.len() as u64;
-        let link = self.links.get(&direction);
-        let link = link.or_else(|| self.links_of.get(&direction.0)).or_else(|| self.links_of.get(&direction.1));
-        let wire = self.wires.entry(direction).or_default();
-        let fate = wire.carry(link.unwrap_or(&self.default_link), now, packet.payload.len(), &mut self.random);
+        // All peers of a machine share its link.
+        let ((from, to), any) = (direction, IpAddr::from([0; 4]));
+        let (wire, link) = (self.links.get(&direction).map(|link| (direction, link)))
+            .or_else(|| self.links_of.get(&from).map(|link| ((from, any), link)))
+            .or_else(|| self.links_of.get(&to).map(|link| ((any, to), link)))
+            .unwrap_or((direction, &self.default_link));
+        let fate = self.wires.entry(wire).or_default().carry(link, now, packet.payload.len(), &mut self.random);
         if self.is_cut(direction) {
             return "cut-off";
         }

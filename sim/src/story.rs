@@ -21,6 +21,7 @@ mod placement;
 mod repair;
 mod retirements;
 mod settings;
+mod slowness;
 pub mod space;
 mod stopping;
 mod stores;
@@ -97,6 +98,7 @@ impl Story {
             interrupted::all(),
             crowds::all(),
             downloads::all(),
+            slowness::all(),
             health::all(),
             settings::all(),
             disks::all(),

@@ -68,7 +68,7 @@ impl RunPlan {
         let storage = random.within(3..=6);
         let users = random.within(2..=4);
         let mut link = if random.chance(400_000) { Link::lossy() } else { Link::default() };
-        if random.chance(500_000) {
+        if random.chance(250_000) {
             link.udp_payload_max = 9_000;
         }
         let has_reader = random.chance(500_000);
@@ -165,6 +165,9 @@ impl RunPlan {
             FaultKind::SlowSync => self.metadata_node(random),
             FaultKind::NewAddress => self.metadata_victim.unwrap_or(self.victim),
             FaultKind::FailingReads | FaultKind::FilledDisk => self.storage_node(random),
+            kind if kind.affects_users() && random.chance(350_000) => {
+                NodeName { role: Role::Client, id: NodeId(random.within(1..=self.shape.users)) }
+            }
             _ => self.node(random),
         };
         let mut other = self.node(random);
@@ -233,10 +236,9 @@ mod tests {
                 let mut victims = vec![Some(plan.victim), plan.metadata_victim];
                 victims.extend(plan.others_on_host(plan.victim).map(Some));
                 assert!(!fault.kind.destroys_data() || victims.contains(&Some(fault.node)), "{plan}");
-                assert!(
-                    fault.node.id.0 >= 1 && fault.node.id.0 <= plan.shape.storage.max(plan.shape.metadata),
-                    "{plan}"
-                );
+                let ClusterShape { metadata, storage, users, .. } = plan.shape;
+                let count = if fault.node.role == Role::Client { users } else { storage.max(metadata) };
+                assert!((1..=count).contains(&fault.node.id.0), "{plan}");
                 kinds.insert(fault.kind);
             }
         }

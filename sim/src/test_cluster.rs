@@ -6,6 +6,7 @@
 mod damage;
 mod honest_status;
 mod recovery;
+mod speed;
 
 pub use honest_status::{KnownDefects, STATUS_IS_HONEST};
 
@@ -18,6 +19,7 @@ use crate::invariant::{GroundTruth, Invariants, NodeLoad};
 use crate::network::{Link, SimNetwork};
 use crate::offload::WorkDelays;
 use crate::oracle::Oracle;
+use crate::process::Process;
 use crate::random::Random;
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::trace::Trace;
@@ -25,6 +27,7 @@ use crate::verdict::{AnyError, Failure, Tally, Verdict};
 use crate::world::{Machine, MachineSnapshot, SimWorld};
 use dfs_actors::engine::chunk_store::inspect::owner;
 use dfs_core::id::Role;
+use dfs_transport::world::Scope;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -75,6 +78,9 @@ pub struct TestCluster {
     /// Earlier data of nodes, which [`FaultKind::OlderDisk`] restores.
     snapshots: BTreeMap<NodeName, MachineSnapshot>,
     users: Vec<IpAddr>,
+    user_processes: Vec<Process>,
+    /// Owns the tasks that belong to no machine.
+    scope: Scope,
     invariants: Invariants,
     /// Chunk copies that faults have destroyed.
     losses: DestroyedCopies,
@@ -97,6 +103,8 @@ impl TestCluster {
             excused: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             users: users.iter().map(User::address).collect(),
+            user_processes: users.iter().map(|user| user.process().clone()).collect(),
+            scope: world.scope().clone(),
             invariants: Invariants::new(),
             losses: DestroyedCopies::default(),
             flipped: Vec::new(),
@@ -154,7 +162,7 @@ impl TestCluster {
             }
             FaultKind::Blackout => self.cluster.members_mut().for_each(|member| member.crash(Crash::Power)),
             FaultKind::Stop => self.stop(node).await?,
-            FaultKind::Pause => self.machine(node)?.pause(),
+            FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved => self.slow_down(fault)?,
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
                 self.disconnect(&fault)?;
             }
@@ -236,6 +244,9 @@ impl TestCluster {
         let Some(place) = self.faults.iter().position(|present| *present == fault) else { return Ok(()) };
         self.faults.remove(place);
         self.trace.record("mend", format_args!("{fault}"));
+        if fault.kind.affects_users() {
+            return self.speed_up(fault);
+        }
         let node = fault.node;
         let machine = self.machine(node)?;
         match fault.kind {
@@ -245,7 +256,6 @@ impl TestCluster {
                     self.start(name).await?;
                 }
             }
-            FaultKind::Pause => machine.resume(),
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
                 self.network.reconnect();
                 self.faults.iter().try_for_each(|fault| self.disconnect(fault))?;
@@ -284,7 +294,7 @@ impl TestCluster {
         for fault in self.faults.clone().into_iter().filter(|fault| fault.node == node) {
             self.undo(fault).await?;
         }
-        self.start(node).await
+        if node.role == Role::Client { Ok(()) } else { self.start(node).await }
     }
 
     /// Undoes every fault, and starts every node that is not running.
@@ -295,11 +305,9 @@ impl TestCluster {
         self.trace.record("heal", format_args!("{} faults", self.faults.len()));
         let faults = std::mem::take(&mut self.faults);
         self.network.heal();
+        self.run_all_processes();
         for name in self.cluster.names() {
             let machine = self.machine(name)?;
-            if machine.is_paused() {
-                machine.resume();
-            }
             let slows = |kind| matches!(kind, FaultKind::SlowDisk | FaultKind::StallingDisk);
             if faults.iter().any(|fault| fault.node == name && slows(fault.kind)) {
                 machine.set_work_delays(WorkDelays::default());

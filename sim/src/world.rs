@@ -9,6 +9,7 @@ use crate::disk::{Crash, SimDisk};
 use crate::key_value::ModelStores;
 use crate::network::{Host, Link, SimNetwork};
 use crate::offload::{SimOffload, WorkDelays};
+use crate::process::Process;
 use crate::random::{Random, Seed, SeededEntropy};
 use crate::trace::Trace;
 use crate::verdict::Tally;
@@ -120,7 +121,7 @@ pub struct Machine {
     offload: SimOffload,
     network: SimNetwork,
     trace: Trace,
-    running: Option<(Host, Scope)>,
+    running: Option<(Host, Process)>,
 }
 
 /// What software can use on a machine, from boot until the machine stops.
@@ -151,7 +152,7 @@ impl Machine {
         self.trace.record("boot", format_args!("{} boot {}", self.name, self.boots));
         let host = self.network.host(self.address);
         let scope = Scope::new(self.name.as_str(), Arc::new(self.offload.clone()));
-        self.running = Some((host.clone(), scope.clone()));
+        self.running = Some((host.clone(), Process::new(scope.clone())));
         let entropy = SeededEntropy::new(self.seed.fork("entropy").fork(&self.boots.to_string()));
         MachineResources {
             world: World {
@@ -178,8 +179,9 @@ impl Machine {
         self.disk.crash(crash, &mut self.random);
         self.stores.crash(crash, &mut self.random);
         kill_root();
-        if let Some((_, scope)) = running {
-            scope.kill();
+        if let Some((_, process)) = running {
+            process.end_starvation();
+            process.scope().kill();
         }
     }
 
@@ -188,22 +190,27 @@ impl Machine {
     /// The message loops of actors belong to the library ractor and keep running. That has little effect, because only
     /// tasks use the network and the disk.
     pub fn pause(&self) {
-        if let Some((_, scope)) = &self.running {
+        if let Some(process) = self.process() {
             self.trace.record("pause", format_args!("{}", self.name));
-            scope.pause();
+            process.set_suspended(true);
         }
     }
 
     /// Resumes a machine that was suspended.
     pub fn resume(&self) {
-        if let Some((_, scope)) = &self.running {
+        if let Some(process) = self.process() {
             self.trace.record("resume", format_args!("{}", self.name));
-            scope.resume();
+            process.set_suspended(false);
         }
     }
 
     pub fn is_paused(&self) -> bool {
-        self.running.as_ref().is_some_and(|(_, scope)| scope.is_paused())
+        self.process().is_some_and(Process::is_suspended)
+    }
+
+    /// Returns the process of a running machine.
+    pub fn process(&self) -> Option<&Process> {
+        self.running.as_ref().map(|(_, process)| process)
     }
 
     /// Copies the machine's durable data: the data that no power cut can remove.
@@ -245,7 +252,7 @@ impl Machine {
 
     /// Returns the number of the machine's tasks that have not ended.
     pub fn task_count(&self) -> usize {
-        self.running.as_ref().map_or(0, |(_, scope)| scope.task_count())
+        self.process().map_or(0, |process| process.scope().task_count())
     }
 
     pub fn name(&self) -> &str {

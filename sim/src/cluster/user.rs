@@ -2,6 +2,7 @@
 
 use super::Member;
 use crate::disk::Crash;
+use crate::process::Process;
 use crate::verdict::AnyError;
 use crate::world::Machine;
 use dfs_client::{Client, ClientSettings};
@@ -34,6 +35,14 @@ impl User {
 
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Returns the process of the user's client.
+    ///
+    /// # Panics
+    /// If the user's machine has crashed.
+    pub fn process(&self) -> &Process {
+        self.machine.process().expect("the user's machine runs")
     }
 
     pub fn address(&self) -> IpAddr {

@@ -23,6 +23,16 @@ impl Stage<'_> {
         self.change(kind.name(), nodes, async |cluster, node| cluster.inject(Fault::new(kind, node)).await).await
     }
 
+    /// Gives each of these nodes a link with this many Mbit/s, until all faults are undone.
+    pub async fn narrow_link(&self, nodes: Nodes, megabits: u64) -> Nodes {
+        self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, megabits)).await
+    }
+
+    /// Lets these nodes run only for a tenth of each `period`, until all faults are undone.
+    pub async fn starve(&self, nodes: Nodes, period: Duration) {
+        self.change("starve", nodes, async |cluster, node| cluster.starve(node, period)).await;
+    }
+
     /// Cuts the power of all machines at the same moment.
     pub async fn blackout(&self) {
         self.inject(FaultKind::Blackout, Nodes::Metadata(1)).await;

@@ -27,11 +27,17 @@ pub enum Nodes {
     AllMetadata,
     /// All storage nodes.
     AllStorage,
+    /// The client of the user with this number.
+    User(u64),
 }
 
 impl From<NodeName> for Nodes {
     fn from(node: NodeName) -> Nodes {
-        if node.role == Role::Metadata { Nodes::Metadata(node.id.0) } else { Nodes::Storage(node.id.0) }
+        match node.role {
+            Role::Metadata => Nodes::Metadata(node.id.0),
+            Role::Storage => Nodes::Storage(node.id.0),
+            Role::Client | Role::Admin => Nodes::User(node.id.0),
+        }
     }
 }
 
@@ -40,6 +46,7 @@ impl Stage<'_> {
     pub(super) async fn find(&self, nodes: Nodes) -> Result<Vec<NodeName>, AnyError> {
         let mut all = self.cluster().cluster.names();
         let found = match nodes {
+            Nodes::User(id) => vec![NodeName { role: Role::Client, id: NodeId(id) }],
             Nodes::Metadata(id) => vec![NodeName::metadata(NodeId(id))],
             Nodes::Storage(id) => vec![NodeName::storage(NodeId(id))],
             Nodes::Host(host) => {

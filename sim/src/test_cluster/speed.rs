@@ -1,0 +1,76 @@
+//! Faults that slow down a node or a user: a narrow link, a tenth of a CPU, or a suspension.
+
+use super::TestCluster;
+use crate::cluster::NodeName;
+use crate::fault::{Fault, FaultKind};
+use crate::network::Link;
+use crate::process::Process;
+use crate::verdict::{AnyError, Verdict};
+use dfs_core::id::Role;
+use std::net::IpAddr;
+use std::time::Duration;
+
+impl TestCluster {
+    /// Gives a node or a user a link with this many Mbit/s.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn narrow_link(&self, node: NodeName, megabits: u64) -> Verdict {
+        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::narrow(megabits)));
+        Ok(())
+    }
+
+    /// Lets a node or a user run only for a tenth of each `period`, until its process ends.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn starve(&self, node: NodeName, period: Duration) -> Verdict {
+        self.address_and_process(node)?.1.inspect(|process| process.starve(&self.scope, period));
+        Ok(())
+    }
+
+    /// Injects a fault for which [`FaultKind::affects_users`] is true.
+    pub(super) fn slow_down(&mut self, Fault { kind, node, .. }: Fault) -> Verdict {
+        match kind {
+            FaultKind::NarrowLink => {
+                let megabits = if self.random.chance(500_000) { 1 } else { self.random.within(2..=10) };
+                self.narrow_link(node, megabits)?;
+            }
+            FaultKind::Starved => {
+                let period = Duration::from_millis(self.random.within(100..=500));
+                self.starve(node, period)?;
+            }
+            _ => drop(self.address_and_process(node)?.1.inspect(|process| process.set_suspended(true))),
+        }
+        Ok(())
+    }
+
+    /// Undoes [`TestCluster::slow_down`].
+    pub(super) fn speed_up(&self, Fault { kind, node, .. }: Fault) -> Verdict {
+        match (kind, self.address_and_process(node)?) {
+            (FaultKind::NarrowLink, (address, _)) => self.network.set_links_of(address, None),
+            (FaultKind::Starved, (_, Some(process))) => process.end_starvation(),
+            (_, (_, Some(process))) => process.set_suspended(false),
+            (_, (_, None)) => {}
+        }
+        Ok(())
+    }
+
+    /// Gives the processes of all nodes and users their whole CPU again.
+    pub(super) fn run_all_processes(&self) {
+        let nodes = self.cluster.members().filter_map(|member| member.machine().process());
+        for process in nodes.chain(&self.user_processes) {
+            process.end_starvation();
+            process.set_suspended(false);
+        }
+    }
+
+    fn address_and_process(&self, node: NodeName) -> Result<(IpAddr, Option<&Process>), AnyError> {
+        if node.role != Role::Client {
+            return self.machine(node).map(|machine| (machine.address(), machine.process()));
+        }
+        let mut users = self.users.iter().zip(&self.user_processes).zip(1..);
+        let ((address, process), _) = users.find(|(_, number)| *number == node.id.0).ok_or("there is no such user")?;
+        Ok((*address, Some(process)))
+    }
+}

@@ -346,6 +346,7 @@ impl HeartbeatArguments {
             leaving,
             slow: latencies.slow(),
             unreached: probes.unreached(),
+            copying: replicator.copying(),
             deleted_before: deletion.deleted_before(),
             is_deleting: deletion.is_running(),
             backup,

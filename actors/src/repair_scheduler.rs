@@ -20,7 +20,7 @@ use crate::engine::raft::RaftHandle;
 use crate::event_log::EventLog;
 use crate::seat::{AskError, Seat};
 use announcer::Announcer;
-use dfs_core::id::NodeId;
+use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
     Balancer, ChunkExplanation, ClusterView, GroupFacts, GroupScan, KnownNodes, NodeFacts, OrderLeases, OrderOutbox,
@@ -65,8 +65,8 @@ pub enum RepairMessage {
     Observed(Observation),
     /// Groups of chunks were read from the metadata. The scheduler now plans their repair.
     Read(Box<RepairRound>),
-    /// A storage node sent a heartbeat. Reply with the orders for this node.
-    Heartbeat(NodeId, RpcReplyPort<NodeOrders>),
+    /// A storage node sent a heartbeat. It lists the copies that the node is sending. Reply with the orders for this node.
+    Heartbeat(NodeId, Vec<(ChunkId, NodeId)>, RpcReplyPort<NodeOrders>),
     /// Check these receipts (results of repair orders) before they are recorded, and reply with the corrected ones. See
     /// [`RepairHandle::judge`].
     Judge(Vec<Receipt>, RpcReplyPort<Vec<Receipt>>),
@@ -100,12 +100,18 @@ impl RepairHandle {
         *self.no_copies_at.lock()
     }
 
-    /// Returns the repair orders to send with the reply to a storage node's heartbeat, and counts them as sent.
+    /// Returns the repair orders to send with the reply to a storage node's heartbeat, and counts them as sent. Renews the
+    /// leases of the copies that the node is `copying`.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn orders(&self, node: NodeId, deadline: Instant) -> Result<NodeOrders, AskError> {
-        self.seat.ask(|orders| RepairMessage::Heartbeat(node, orders), deadline).await
+    pub async fn orders(
+        &self,
+        node: NodeId,
+        copying: Vec<(ChunkId, NodeId)>,
+        deadline: Instant,
+    ) -> Result<NodeOrders, AskError> {
+        self.seat.ask(|orders| RepairMessage::Heartbeat(node, copying, orders), deadline).await
     }
 
     /// Corrects receipts (results of repair orders) before they are written to the Raft log.
@@ -324,10 +330,11 @@ impl RepairState {
     }
 
     /// Replies to a heartbeat with the orders for this storage node, unless the caller no longer waits for the reply.
-    fn hand_out(&mut self, node: NodeId, orders: RpcReplyPort<NodeOrders>) {
+    fn hand_out(&mut self, node: NodeId, copying: &[(ChunkId, NodeId)], orders: RpcReplyPort<NodeOrders>) {
         if !orders.is_closed() {
             let now = self.now();
             let RepairProgress { outbox, leases, balancer, .. } = &mut self.progress;
+            leases.renew(node, copying, now);
             let _ = orders.send((outbox.hand_out(node, leases, now), balancer.hand_out(node)));
         }
     }
@@ -441,7 +448,7 @@ impl Actor for RepairScheduler {
         match message {
             RepairMessage::Observed(observation) => state.observed(observation, &me),
             RepairMessage::Read(round) => state.plan(*round, &me),
-            RepairMessage::Heartbeat(node, orders) => state.hand_out(node, orders),
+            RepairMessage::Heartbeat(node, copying, orders) => state.hand_out(node, &copying, orders),
             RepairMessage::Judge(receipts, judged) => drop(judged.send(state.judge(receipts))),
             RepairMessage::Alive(node, alive) => drop(alive.send(state.alive_without_copies_to(node))),
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),

@@ -17,6 +17,7 @@ use crate::transfer::copy::{CopyError, CopyJob, copy_to};
 use crate::transfer::read_back::read_back_from_disk;
 use dfs_core::backoff::Backoff;
 use dfs_core::checksum::Digest;
+use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::{ORDER_WITHIN_MS, PENDING_COPY_WITHIN_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -25,16 +26,17 @@ use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
 use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
 use dfs_transport::exchange::CallError;
 use dfs_transport::world::OwnedTask;
+use parking_lot::Mutex;
 use queue::{CopyKey, CopyOrigin, CopyQueue, QueuedCopy};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
-/// How long one attempt to copy or verify a chunk may take.
-const TRY_WITHIN: Duration = Duration::from_secs(60);
+/// How long one attempt to verify a chunk may take.
+const VERIFY_WITHIN: Duration = Duration::from_secs(60);
 /// The pauses after failed copies to the same node: 0.5 s at first, and up to 30 s after more failures.
 const TARGET_BACKOFF: Backoff = Backoff::new(500, 30_000);
 
@@ -54,6 +56,8 @@ pub struct ReplicatorHandle {
     /// The reference through which messages reach the actor.
     pub seat: Seat<ReplicatorMessage>,
     pending: Arc<AtomicU64>,
+    /// The ordered copies that are running, each with its target.
+    copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
     /// The setting [`ClusterSettings::repair_share`], in percent.
     repair_share: Arc<AtomicU64>,
 }
@@ -61,7 +65,7 @@ pub struct ReplicatorHandle {
 impl Default for ReplicatorHandle {
     fn default() -> ReplicatorHandle {
         let repair_share = Arc::new(ClusterSettings::default().repair_share.into());
-        ReplicatorHandle { seat: Seat::default(), pending: Arc::default(), repair_share }
+        ReplicatorHandle { seat: Seat::default(), pending: Arc::default(), copying: Arc::default(), repair_share }
     }
 }
 
@@ -101,6 +105,12 @@ impl ReplicatorHandle {
         self.pending.load(Ordering::Relaxed)
     }
 
+    /// Returns the ordered copies that are running, each with its target.
+    #[must_use]
+    pub fn copying(&self) -> Vec<(ChunkId, NodeId)> {
+        self.copying.lock().clone()
+    }
+
     /// Takes over the current settings of the cluster.
     pub fn change_settings(&self, settings: &ClusterSettings) {
         self.repair_share.store(settings.repair_share, Ordering::Relaxed);
@@ -134,12 +144,7 @@ impl ReplicatorState {
         while let Some(copy) = self.queue.start_next(now) {
             let (key, node, me) = (copy.key(), self.node.clone(), me.clone());
             let work = async move {
-                let deadline = copy.deadline.min(now + TRY_WITHIN);
-                let made = timeout_at(deadline, make(&node, &copy, deadline)).await;
-                let outcome = made.unwrap_or(Err(match copy.target {
-                    Some(_) => CopyError::Target(CallError::TimedOut),
-                    None => CopyError::Source(Refusal::ChunkUnreadable),
-                }));
+                let outcome = make(&node, &copy).await;
                 let _ = me.send_message(ReplicatorMessage::Ended(copy, now.elapsed(), outcome));
             };
             self.running.insert(key, self.node.scope.spawn(work).owned());
@@ -205,15 +210,16 @@ impl ReplicatorState {
 }
 
 /// Copies a chunk to another node, or verifies this node's own copy. Returns the confirmation of the node with the copy.
-async fn make(node: &StorageNode, copy: &QueuedCopy, deadline: Instant) -> Result<ReplicaWritten, CopyError> {
+async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
     let QueuedCopy { chunk, epoch, checksum, .. } = *copy;
     let Some(target) = copy.target else {
-        let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum).await;
+        let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
+        let found = node.scope.timeout(VERIFY_WITHIN, found).await.unwrap_or(Err(Refusal::ChunkUnreadable));
         let checksum = found.map_err(CopyError::Source)?;
         return Ok(ReplicaWritten { checksum, proof: node.prove(chunk, epoch, checksum) });
     };
     let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
-    copy_to(node, CopyJob { chunk, epoch, target, permit }, deadline).await
+    copy_to(node, CopyJob { chunk, epoch, target, permit }, None).await
 }
 
 /// Converts the result of an order for the report to the metadata leader.
@@ -250,6 +256,7 @@ impl Actor for ReplicatorActor {
         node: StorageNode,
     ) -> Result<ReplicatorState, ActorProcessingErr> {
         node.replicator.pending.store(0, Ordering::Relaxed);
+        node.replicator.copying.lock().clear();
         Ok(ReplicatorState { node, queue: CopyQueue::default(), running: BTreeMap::new(), timer: None })
     }
 
@@ -271,6 +278,9 @@ impl Actor for ReplicatorActor {
         }
         state.start_copies(&me);
         state.node.replicator.pending.store(state.queue.pending() as u64, Ordering::Relaxed);
+        let ordered = state.running.keys().filter(|(.., is_ordered)| *is_ordered);
+        let copying = ordered.filter_map(|(chunk, _, target, _)| Some((*chunk, (*target)?))).collect();
+        *state.node.replicator.copying.lock() = copying;
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use crate::cluster::ClusterFile;
 use crate::copying::{self, CopiedFiles};
 use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
 use crate::error::{ClientError, Subject};
+use crate::flow::TransferWindow;
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::listing::Listing;
@@ -68,6 +69,8 @@ pub(crate) struct Inner {
     pub(crate) leader: LeaderClient,
     pub(crate) peer_health: PeerHealth,
     pub(crate) hedging: HedgePolicy,
+    pub(crate) sending: TransferWindow,
+    pub(crate) receiving: TransferWindow,
     endpoint: Endpoint,
 }
 
@@ -117,10 +120,21 @@ impl Client {
             // An IPv6 socket can also send to IPv4 addresses.
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
-        let leader = LeaderClient::new(endpoint.clone(), seeds, settings.clone());
+        let leader = LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone());
         let peers = endpoint.peers();
         let (world, peer_health, hedging) = (world.clone(), PeerHealth::new(), HedgePolicy::default());
-        Ok(Client(Arc::new(Inner { world, settings, peers, leader, peer_health, hedging, endpoint })))
+        let (sending, receiving) = Default::default();
+        Ok(Client(Arc::new(Inner {
+            world,
+            settings,
+            peers,
+            leader,
+            peer_health,
+            hedging,
+            sending,
+            receiving,
+            endpoint,
+        })))
     }
 
     /// Creates a file from bytes, such as `&b"text"[..]`, or from everything that a reader delivers. Returns once the

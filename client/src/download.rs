@@ -7,6 +7,7 @@
 //!
 //! Deliberately absent: any way for unchecked bytes to reach the caller.
 
+mod comparison;
 mod fetch;
 mod locations;
 mod prefix;

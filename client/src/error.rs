@@ -5,6 +5,7 @@
 use crate::cluster::ClusterFileError;
 use crate::source::SourceChanged;
 use dfs_core::id::{ChunkId, FileId, NodeId, NodeName};
+use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
 use dfs_core::maintenance::MaintenanceRisk;
 use dfs_core::name::{FileName, InvalidName};
 use dfs_core::quorum::DomainShortage;
@@ -18,6 +19,7 @@ use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
 use dfs_transport::identity::IdentityError;
 use dfs_transport::world::Killed;
+use dfs_transport::world::Stopwatch;
 use std::io;
 use std::time::Duration;
 
@@ -278,6 +280,9 @@ pub enum TransferFailure {
     /// The transfer made no progress for too long.
     #[error("no progress")]
     Stalled,
+    /// The connection broke while the client's own process stood still. The storage node is not at fault.
+    #[error("this process was suspended")]
+    Suspended,
     /// The storage node sent bytes or checksums that do not match the chunk.
     #[error("the bytes do not match their checksum")]
     WrongBytes,
@@ -296,6 +301,20 @@ pub enum TransferFailure {
     /// The metadata leader lists the storage node as a holder of the chunk, but has not sent the node's address.
     #[error("its address is unknown")]
     NoAddress,
+}
+
+impl TransferFailure {
+    /// Returns the real cause of the failure of a transfer that `stopwatch` has timed.
+    pub(crate) fn explained(self, stopwatch: &Stopwatch) -> TransferFailure {
+        let could_idle_out = stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+        match self {
+            TransferFailure::Call(CallError::Broken | CallError::Unreachable(_)) if could_idle_out => {
+                TransferFailure::Suspended
+            }
+            TransferFailure::Call(CallError::TimedOut) => TransferFailure::Stalled,
+            failure => failure,
+        }
+    }
 }
 
 fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {

@@ -13,6 +13,7 @@ use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::lock::Mutex;
+use dfs_transport::world::{Scope, Stopwatch};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 pub(crate) struct LeaderClient {
     leader: MetadataLeader,
     settings: ClientSettings,
+    scope: Scope,
     endpoint: Endpoint,
     /// The last known cluster time, when it was requested, and the history of the metadata then. A recovery begins another
     /// history, and advances the time.
@@ -28,13 +30,19 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    pub(crate) fn new(endpoint: Endpoint, seeds: Vec<HostAddress>, settings: ClientSettings) -> LeaderClient {
+    pub(crate) fn new(
+        scope: Scope,
+        endpoint: Endpoint,
+        seeds: Vec<HostAddress>,
+        settings: ClientSettings,
+    ) -> LeaderClient {
         let patience = Patience {
             silence: Duration::from_millis(METADATA_ATTEMPT_MS),
             total: Duration::from_millis(METADATA_WORK_MS),
         };
         LeaderClient {
             leader: MetadataLeader::new(endpoint.clone(), seeds, patience),
+            scope,
             endpoint,
             settings,
             time: Mutex::default(),
@@ -44,9 +52,9 @@ impl LeaderClient {
     /// Sends a request to the metadata leader, and retries until the timeout from [`ClientSettings`]. Errors name the
     /// `subject`.
     pub(crate) async fn ask<R: Request>(&self, request: &R, subject: Subject<'_>) -> Result<R::Reply, ClientError> {
-        let began = Instant::now();
+        let began = self.scope.stopwatch();
         let reply = self.leader.call(request, |cause| self.patience(cause)).await;
-        reply.map_err(|cause| self.error(cause, subject, began))
+        reply.map_err(|cause| self.error(cause, subject, &began))
     }
 
     /// Returns the cluster time, a clock that the metadata nodes share. The result is at most [`CLUSTER_TIME_KEPT_MS`]
@@ -67,9 +75,9 @@ impl LeaderClient {
 
     /// Asks any one metadata node which node is the leader.
     pub(crate) async fn who_leads(&self) -> Result<Leadership, ClientError> {
-        let began = Instant::now();
+        let began = self.scope.stopwatch();
         let leadership = self.leader.who_leads(|cause| self.patience(cause)).await;
-        leadership.map_err(|cause| self.error(cause, Subject::Cluster, began))
+        leadership.map_err(|cause| self.error(cause, Subject::Cluster, &began))
     }
 
     fn patience(&self, cause: &CallError) -> Duration {
@@ -82,7 +90,7 @@ impl LeaderClient {
         }
     }
 
-    fn error(&self, cause: CallError, subject: Subject<'_>, began: Instant) -> ClientError {
+    fn error(&self, cause: CallError, subject: Subject<'_>, began: &Stopwatch) -> ClientError {
         use Refusal::{Internal, NotLeader, Stopping, Unavailable};
         match cause {
             CallError::Refused(refusal) if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) => {

@@ -16,6 +16,8 @@ use tokio::time::Instant;
 /// How long a failure or a slow read counts against a storage node. This is longer than the silence after which the
 /// metadata leader stops choosing a node.
 const RECENT: Duration = Duration::from_secs(15);
+/// How long a client remembers that its patience with a storage node was too short.
+const PATIENCE_KEPT: Duration = Duration::from_secs(300);
 
 /// The recent speed and failures of all storage nodes, as one client has seen them.
 #[derive(Debug)]
@@ -31,6 +33,8 @@ struct Records {
     overtaken: BTreeMap<NodeId, Instant>,
     /// For each storage node, when it last stored a chunk, and how long that took.
     stored: BTreeMap<NodeId, (Instant, Duration)>,
+    /// For each storage node, when a write last gave it up, and how long the next one waits.
+    patience: BTreeMap<NodeId, (Instant, Duration)>,
     first_byte: PeerLatencies,
     /// For each storage node, the time from a request to the end of the first MiB. Short reads are not included.
     mebibyte: PeerLatencies,
@@ -82,10 +86,23 @@ impl PeerHealth {
         records.stored.insert(node, (Instant::now(), took));
     }
 
-    /// Returns true if another storage node is clearly faster than `node`, whose transfer has made no progress since
-    /// `since`: the other node has stored a chunk after `since`, in less than half the time from `since` until now.
-    pub(crate) fn others_are_quicker(&self, node: NodeId, since: Instant) -> bool {
-        let is_quicker = |(at, took): &(Instant, Duration)| *at > since && 2 * *took < since.elapsed();
+    /// Records that a write gave up these nodes after `patience`. If they only pause now and then, twice as long may be enough.
+    pub(crate) fn record_impatience(&self, nodes: &[NodeId], patience: Duration) {
+        self.records.lock().patience.extend(nodes.iter().map(|node| (*node, (Instant::now(), 2 * patience))));
+    }
+
+    /// Returns how long a write to these nodes should at least wait for a silent one.
+    pub(crate) fn patience_with(&self, nodes: impl Iterator<Item = NodeId>) -> Duration {
+        let records = self.records.lock();
+        let recent =
+            nodes.filter_map(|node| records.patience.get(&node)).filter(|(at, _)| at.elapsed() < PATIENCE_KEPT);
+        recent.map(|(_, patience)| *patience).max().unwrap_or_default()
+    }
+
+    /// Returns true if another storage node is clearly faster than `node`, whose transfer has made no progress for the time
+    /// `still`: the other node has stored a chunk meanwhile, in less than half this time.
+    pub(crate) fn others_are_quicker(&self, node: NodeId, still: Duration) -> bool {
+        let is_quicker = |(at, took): &(Instant, Duration)| at.elapsed() < still && 2 * *took < still;
         self.records.lock().stored.iter().any(|(other, stored)| *other != node && is_quicker(stored))
     }
 
@@ -225,11 +242,11 @@ mod tests {
         health.record_write(NodeId(1), SECOND);
         let second = Instant::now();
         advance(SECOND).await;
-        assert!(!health.others_are_quicker(NodeId(2), start), "it may be as slow as the others");
+        assert!(!health.others_are_quicker(NodeId(2), start.elapsed()), "it may be as slow as the others");
         advance(Duration::from_millis(1)).await;
-        assert!(health.others_are_quicker(NodeId(2), start));
+        assert!(health.others_are_quicker(NodeId(2), start.elapsed()));
         advance(7 * SECOND).await;
-        assert!(!health.others_are_quicker(NodeId(1), start), "a node is not compared with itself");
-        assert!(!health.others_are_quicker(NodeId(2), second), "that was before");
+        assert!(!health.others_are_quicker(NodeId(1), start.elapsed()), "a node is not compared with itself");
+        assert!(!health.others_are_quicker(NodeId(2), second.elapsed()), "that was before");
     }
 }

@@ -4,7 +4,8 @@ use dfs_core::limit::COMMIT_WAIT_MS;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Timeouts and local address of a client. The defaults fit a cluster whose nodes are all in one building.
+/// Timeouts and local address of a client. No timeout ends a transfer while its bytes move, and none counts time in which
+/// the client's process stands still. Limits for silence grow with the round-trip time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
     /// Local address from which the client sends. `None` chooses any free port.
@@ -25,7 +26,7 @@ pub struct ClientSettings {
     /// Each time the client replaces a node for the same chunks, the limit doubles, up to `stall_timeout`. So the
     /// client stops switching when all nodes are slow.
     pub write_patience: Duration,
-    /// How long a storage node may be silent during a read before this read fails. Also the upper limit for
+    /// How long a read may make no progress before it fails. Also the upper limit for
     /// `write_patience`.
     pub stall_timeout: Duration,
     /// Maximum time without progress in a read before the client also reads from another replica. Usually the client

@@ -43,6 +43,7 @@ use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
     CommitFile, CreateFile, CreatedFile, FileInfo, FoundUpload, GroupPlacement, Replace, ResumeUpload,
 };
+use dfs_transport::world::Stopwatch;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use plan::{ChunkWrite, UploadPlan, UploadStep, UploadTimeouts};
@@ -53,7 +54,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, pending, ready};
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Number of chunks to read ahead, in addition to the chunks that are being sent.
 const AHEAD: usize = 2;
@@ -244,6 +245,8 @@ type Transfer<'a> = Abortable<BoxFuture<'a, (ChunkWrite, Result<ChunkWritten, Tr
 struct RunningUpload<'a> {
     client: &'a Inner,
     plan: UploadPlan,
+    /// The clock of the plan.
+    stopwatch: Stopwatch,
     name: &'a FileName,
     progress: &'a dyn Progress,
     /// Chunks that have been read from the source but are not durable yet.
@@ -258,6 +261,7 @@ impl<'a> RunningUpload<'a> {
         RunningUpload {
             client,
             plan,
+            stopwatch: client.world.scope.stopwatch(),
             name,
             progress,
             chunks: BTreeMap::new(),
@@ -303,7 +307,7 @@ impl<'a> RunningUpload<'a> {
                         self.plan.handle_end();
                     }
                 },
-                () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
+                () = self.stopwatch.sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
             }
         }
     }
@@ -317,7 +321,7 @@ impl<'a> RunningUpload<'a> {
     fn perform(&mut self) -> Option<Instant> {
         let (client, name) = (self.client, self.name);
         loop {
-            let now = Instant::now();
+            let now = self.stopwatch.now();
             match self.plan.next_step(now, &client.peer_health.failed()) {
                 UploadStep::Wait(until) => return until,
                 UploadStep::Place(request) => {
@@ -328,7 +332,8 @@ impl<'a> RunningUpload<'a> {
                     let index = send.request.index;
                     let chunk = self.chunks.get(&index).map(Arc::clone).expect("a chunk is kept until it is durable");
                     let sending = async move {
-                        let written = transfer::write_chunk(client, &send, &chunk).await;
+                        let admission = client.sending.admit(send.request.length).await;
+                        let written = transfer::write_chunk(client, &send, &chunk, admission).await;
                         (send, written)
                     };
                     let (abort, registration) = AbortHandle::new_pair();
@@ -341,7 +346,7 @@ impl<'a> RunningUpload<'a> {
 
     /// Handles the end of the transfer `send`: a durable chunk or a failure.
     fn finish(&mut self, send: &ChunkWrite, outcome: Result<ChunkWritten, TransferFailure>) -> Result<(), ClientError> {
-        let (client, now) = (self.client, Instant::now());
+        let (client, now) = (self.client, self.stopwatch.now());
         let index = send.request.index;
         self.aborts.remove(&index);
         match outcome {

@@ -156,9 +156,10 @@ pub const REPAIR_COPIES_PER_NODE_MAX: usize = 128;
 pub const REPAIR_BYTES_PER_NODE_MAX: u64 = 64 * 1024 * 1024;
 /// Number of copies that one node can always have to check at once, whatever their size.
 pub const REPAIR_VERIFIES_PER_NODE_MIN: usize = 8;
-/// Time after which a storage node gives up an order of the metadata leader that it has not finished.
+/// Time after which a storage node gives up an order of the metadata leader that it has not begun.
 pub const ORDER_WITHIN_MS: u64 = 60_000;
-/// Time that the leader waits for the result of a repair order before it plans the same work again.
+/// Time that the leader waits for the result of a repair order before it plans the same work again. Heartbeats renew
+/// it for copies that are running.
 pub const ORDER_LEASE_MS: u64 = 75_000;
 /// Time after which a repair order without a result is sent again, because the reply that contained it may be lost.
 pub const ORDER_HAND_OUT_AGAIN_MS: u64 = 10_000;
@@ -220,8 +221,13 @@ pub const STRAGGLER_WAIT_MS: u64 = 200;
 /// Interval at which a node reports that it is still working on a request. The node may wait for a free slot, its disk
 /// or other nodes.
 pub const STILL_WORKING_INTERVAL_MS: u64 = 250;
-/// Upper limit for the time that a client can allow a replica to make no progress, if the write cannot reach its quorum
-/// without this replica. After the allowed time, the write fails.
+/// A peer that sends keep-alives may go without progress this many times as long as it may be silent.
+pub const STALLS_PER_SILENCE: u32 = 4;
+/// Time without progress after which a storage node gives up the sender or the reader of a chunk.
+pub const TRANSFER_STALL_MS: u64 = 20_000;
+/// Time after which a transfer gives up a single operation of its own disk.
+pub const DISK_WAIT_MS: u64 = 30_000;
+/// Upper limit for the time that a client can allow a replica to be silent. After the allowed time, the replica is dropped.
 pub const REPLICA_PATIENCE_MAX_MS: u32 = 10_000;
 /// Time after which the storage node that received a chunk from the client stops trying to make missing copies of this
 /// chunk, and leaves them to repair.
@@ -229,6 +235,12 @@ pub const PENDING_COPY_WITHIN_MS: u64 = 10 * 60 * 1000;
 
 /// Maximum memory for the chunks that a client sends or receives at once, in bytes. One chunk is always allowed.
 pub const CLIENT_IN_FLIGHT_BYTES: usize = 64 * 1024 * 1024;
+/// Number of bytes that a new client sends at once, and receives at once. It then adapts to the speed of its transfers.
+pub const TRANSFER_WINDOW_FIRST_BYTES: u64 = 16 * 1024 * 1024;
+/// A client transfers fewer chunks at once if one takes longer than this.
+pub const TRANSFER_TIME_AIM_MS: u64 = 5_000;
+/// Number of chunks that a client can always send at once, and receive at once.
+pub const TRANSFERS_AT_ONCE_MIN: usize = 2;
 /// Maximum number of requests to copy or restore files, or to remove directories, that a client sends at once.
 pub const CHANGES_IN_FLIGHT_MAX: usize = 16;
 /// Maximum number of files that one request deletes.
@@ -306,8 +318,16 @@ pub const STORAGE_KEEP_ALIVE_MS: u64 = 3_500;
 pub const STORAGE_IDLE_MS: u64 = 7_500;
 /// Time after which a bulk connection, which is used for chunk data, is closed if the other side sends nothing.
 pub const BULK_IDLE_MS: u64 = 10_000;
+/// After a process has stood still for this long, its peers may have closed its bulk connections.
+pub const STANDSTILL_ENDS_CONNECTIONS_MS: u64 = BULK_IDLE_MS / 2;
 /// Time after which a connection without requests is no longer kept alive.
 pub const CONNECTION_UNUSED_MS: u64 = 60_000;
+/// The share of a slow link that one message can count on: a quarter of 1 Mbit/s. Long messages extend a deadline accordingly.
+pub const LINK_BYTES_PER_SECOND_MIN: usize = 32 * 1024;
+/// Upper limit for the time by which slow round trips extend a limit for silence.
+pub const ROUND_TRIPS_ALLOWED_MAX_MS: u64 = 2_000;
+/// Time that packets may wait in the queues of the network before their sender slows down.
+pub const QUEUE_DELAY_MAX_MS: u64 = 150;
 /// Time-out for opening a connection: the TLS handshake and the first message.
 pub const HELLO_MS: u64 = 2_000;
 

@@ -42,6 +42,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartb
         unreached,
         deleted_before: 0,
         is_deleting: false,
+        copying: Vec::new(),
         backup: None,
     };
     (heartbeat, Duration::from_millis(registered.settings.heartbeat_interval_ms))

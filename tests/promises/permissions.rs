@@ -140,6 +140,7 @@ async fn a_storage_node_can_only_speak_for_itself() {
         slow: Vec::new(),
         deleted_before: 0,
         is_deleting: false,
+        copying: Vec::new(),
         backup: None,
     };
     cluster.launcher(&["kill", "storage-1"]).succeeds();

@@ -5,6 +5,7 @@
 //! The endpoint does not interpret requests and does not check permissions. The [`Dispatch`] does both.
 
 mod config;
+mod congestion;
 mod counters;
 mod inbound;
 mod server;

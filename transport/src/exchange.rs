@@ -1,7 +1,8 @@
 //! An exchange: one request with its responses and its payload, all on one bidirectional QUIC stream.
 //!
 //! Messages have a header with their length. Payload is raw bytes without a header, so the receiver first declares its
-//! length with [`Exchange::expect_payload`]. One deadline applies to all waits of an exchange.
+//! length with [`Exchange::expect_payload`]. All waits of an exchange have one deadline or, in a transfer,
+//! [`TransferLimits`]. Time in which the own process stands still counts for neither.
 //!
 //! Dropping an exchange before [`Exchange::finish`] resets the stream, so a transfer that was cut off never looks
 //! complete to the peer. Every wait can be cancelled. A cancelled receive loses no data.
@@ -14,9 +15,13 @@ mod timer;
 pub use outcome::{ExchangeOutcome, Probe, Traffic};
 pub use receive::ReceiveHalf;
 pub use send::SendHalf;
+pub use timer::TransferLimits;
+
+pub(crate) use timer::WaitLimits;
 
 pub use crate::peers::unreachable::{CertificateFault, UnreachableReason};
 
+use crate::connection::PeerConnection;
 use crate::frame::FrameKind;
 use bytes::Bytes;
 use dfs_core::refusal::Refusal;
@@ -27,6 +32,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use timer::WaitTimer;
 use tokio::time::Instant;
 
 /// The time allowed for sending a refusal after the request's deadline, and for receiving a refusal after the peer has
@@ -78,15 +84,15 @@ pub struct Exchange {
 impl Exchange {
     /// Wraps the two directions of a QUIC stream. `message_max` is the maximum size of a message, in bytes.
     pub(crate) fn new(
-        send: quinn::SendStream,
-        receive: quinn::RecvStream,
-        deadline: Instant,
+        connection: &PeerConnection,
+        (send, receive): (quinn::SendStream, quinn::RecvStream),
+        limits: WaitLimits,
         message_max: usize,
     ) -> Exchange {
-        let traffic = Arc::new(Traffic::default());
+        let (traffic, timer) = (Arc::new(Traffic::default()), || WaitTimer::new(connection.clone(), limits));
         Exchange {
-            send: SendHalf::new(send, deadline, message_max, traffic.clone()),
-            receive: ReceiveHalf::new(receive, deadline, message_max, traffic),
+            send: SendHalf::new(send, timer(), message_max, traffic.clone()),
+            receive: ReceiveHalf::new(receive, timer(), message_max, traffic),
         }
     }
 
@@ -96,6 +102,13 @@ impl Exchange {
     /// [`CallError::Refused`] if the peer has refused the request, or if the message is too large.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
         let sent = self.send.send_message(message).await;
+        self.or_refusal(sent).await
+    }
+
+    /// Sends the request, which is encoded with its header. The response cannot arrive before the peer has all of it.
+    pub(crate) async fn send_request(&mut self, request: Bytes) -> Result<(), CallError> {
+        self.receive.timer.allow_for(request.len());
+        let sent = self.send.send_encoded(request).await;
         self.or_refusal(sent).await
     }
 
@@ -177,7 +190,9 @@ impl Exchange {
     pub async fn reply_from(mut self, mut source: Exchange) -> Result<(), CallError> {
         loop {
             match source.receive.receive_frame().await {
-                Ok(Some((FrameKind::KeepAlive, _))) => self.send.send_frame(FrameKind::KeepAlive, &[]).await?,
+                Ok(Some((kind @ (FrameKind::KeepAlive | FrameKind::Progress), _))) => {
+                    self.send.send_frame(kind, &[]).await?
+                }
                 Ok(Some((FrameKind::Message, message))) => {
                     self.send.send_frame(FrameKind::Message, &message).await?;
                     return self.finish().await;
@@ -211,10 +226,22 @@ impl Exchange {
         self.receive.set_deadline(deadline);
     }
 
-    /// Returns the time after which sending and receiving fail with [`CallError::TimedOut`].
+    /// Replaces the deadline with the limits of a transfer.
+    pub fn limit_transfer(&mut self, limits: TransferLimits) {
+        self.send.timer.set_limits(limits.into());
+        self.receive.timer.set_limits(limits.into());
+    }
+
+    /// Returns the time after which sending and receiving fail with [`CallError::TimedOut`]. A transfer has none.
     #[must_use]
-    pub fn deadline(&self) -> Instant {
-        self.receive.deadline()
+    pub fn deadline(&self) -> Option<Instant> {
+        self.receive.timer.limits().deadline
+    }
+
+    /// Returns the connection that the exchange belongs to.
+    #[must_use]
+    pub fn connection(&self) -> &PeerConnection {
+        self.receive.connection()
     }
 
     /// Sets the priority of this stream among the streams of its connection. Data of higher priority is sent first. The
@@ -256,12 +283,9 @@ impl Exchange {
         if !std::mem::take(&mut self.send.stopped) {
             return sent;
         }
-        let deadline = self.deadline();
-        self.receive.set_deadline(deadline.min(Instant::now() + REFUSAL_WAIT));
-        let response = Box::pin(self.receive.receive_message::<()>()).await;
-        self.receive.set_deadline(deadline);
-        match response {
-            Err(CallError::Refused(refusal)) => Err(refusal.into()),
+        let scope = self.connection().scope().clone();
+        match Box::pin(scope.timeout(REFUSAL_WAIT, self.receive.receive_message::<()>())).await {
+            Ok(Err(CallError::Refused(refusal))) => Err(refusal.into()),
             _ => Err(CallError::Broken),
         }
     }

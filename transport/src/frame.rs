@@ -72,6 +72,8 @@ pub(crate) enum FrameKind {
     Refusal = 2,
     /// A keep-alive without content: the sender is still working on the request.
     KeepAlive = 3,
+    /// A keep-alive that also says that the sender's transfers have made progress since the last one.
+    Progress = 4,
 }
 
 /// The header in front of every message after the request.
@@ -94,6 +96,7 @@ impl FrameHeader {
             1 => FrameKind::Message,
             2 => FrameKind::Refusal,
             3 => FrameKind::KeepAlive,
+            4 => FrameKind::Progress,
             _ => return Err(Refusal::Malformed),
         };
         Ok(FrameHeader { kind, length: u32::from_le_bytes([l0, l1, l2, l3]) })

@@ -11,6 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::exchange::CallError;
 use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Destination, UnreachableReason};
+use crate::world::Stopwatch;
 use dfs_core::id::Role;
 use dfs_core::leader::{LeaderSearch, MetadataNode};
 use dfs_core::limit::{LEADER_BACKOFF, METADATA_ATTEMPT_MS};
@@ -60,7 +61,7 @@ impl Patience {
 
 /// The failed attempts of one request.
 struct Tries {
-    began: Instant,
+    began: Stopwatch,
     failures: u32,
     /// The number of failures in a row that a retry at the same node would not fix, such as a refused certificate.
     lasting: usize,
@@ -101,7 +102,7 @@ impl MetadataLeader {
     }
 
     /// Sends a request to the metadata leader and returns the reply. Retries failed requests: for each failure,
-    /// `patience` returns how long after the start of the call a retry is allowed.
+    /// `patience` returns how long after the start of the call a retry is allowed, in running time.
     ///
     /// # Errors
     /// A refusal that a retry would not change, or the last failure when the time for retries is over.
@@ -110,7 +111,7 @@ impl MetadataLeader {
         request: &R,
         patience: impl Fn(&CallError) -> Duration,
     ) -> Result<R::Reply, CallError> {
-        let mut tries = Tries::new();
+        let mut tries = self.begin_tries();
         loop {
             match self.try_leader(request).await {
                 Ok(Some(reply)) => return Ok(reply),
@@ -125,7 +126,7 @@ impl MetadataLeader {
     /// # Errors
     /// The same as those of [`MetadataLeader::call`].
     pub async fn who_leads(&self, patience: impl Fn(&CallError) -> Duration) -> Result<Leadership, CallError> {
-        let mut tries = Tries::new();
+        let mut tries = self.begin_tries();
         loop {
             match self.ask_next_node().await {
                 Ok((leadership, _)) => return Ok(leadership),
@@ -235,6 +236,10 @@ impl MetadataLeader {
         outcome
     }
 
+    fn begin_tries(&self) -> Tries {
+        Tries { began: self.endpoint.world().scope.stopwatch(), failures: 0, lasting: 0 }
+    }
+
     /// Waits before the next attempt, or returns `error` if the request should not be retried.
     async fn wait_after(
         &self,
@@ -249,7 +254,7 @@ impl MetadataLeader {
             CallError::Refused(refusal) => !refusal.is_retryable(),
             _ => tries.lasting > 0 && tries.lasting >= self.search.lock().nodes().len(),
         };
-        // The first failure does not count if this process stood still for longer than all timeouts.
+        // A request is retried at least once, however long its first attempt took.
         let is_over = tries.failures > 1 && tries.began.elapsed() >= patience(&error);
         if is_final || is_over {
             return Err(error);
@@ -261,10 +266,4 @@ impl MetadataLeader {
 
 fn destination((address, node): MetadataNode) -> Destination {
     Destination { address, role: Role::Metadata, node }
-}
-
-impl Tries {
-    fn new() -> Tries {
-        Tries { began: Instant::now(), failures: 0, lasting: 0 }
-    }
 }

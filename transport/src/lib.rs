@@ -6,6 +6,7 @@
 
 pub mod address;
 pub mod authority;
+pub mod connection;
 pub mod endpoint;
 pub mod exchange;
 #[cfg(test)]

@@ -11,11 +11,12 @@ pub(crate) mod unreachable;
 
 pub use unreachable::{CertificateFault, PeerKind, UnreachableReason};
 
-pub(crate) use connect::{identify, receive_hello};
+pub(crate) use connect::{HELLO_WAIT, identify, receive_hello};
 
 use crate::address::{self, HostAddress};
+use crate::connection::{PeerConnection, allowance};
 use crate::endpoint::Shared;
-use crate::exchange::{CallError, Exchange};
+use crate::exchange::{CallError, Exchange, TransferLimits, WaitLimits};
 use crate::frame::{self, RequestHeader};
 use crate::lock::Mutex;
 use dfs_core::id::{NodeId, Role};
@@ -25,6 +26,7 @@ use slot::ConnectionSlot;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -121,11 +123,12 @@ impl Peers {
         request: &R,
         deadline: Instant,
     ) -> Result<Exchange, CallError> {
-        self.open_within(to, class, request, deadline, deadline).await
+        let left = deadline.saturating_duration_since(Instant::now());
+        self.open_within(to, class, request, deadline.into(), left).await
     }
 
     /// Does the same as [`Peers::open`] for a request that may take long. The exchange fails after `silence` without a
-    /// reply or a keep-alive, and at `deadline` in any case.
+    /// packet from the peer, which sends keep-alives, and at `deadline` in any case.
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
@@ -137,34 +140,47 @@ impl Peers {
         silence: Duration,
         deadline: Instant,
     ) -> Result<Exchange, CallError> {
-        let first = deadline.min(Instant::now() + silence);
-        let mut exchange = self.open_within(to, class, request, first, deadline).await?;
-        exchange.receive.extend_by_keep_alives(silence, deadline);
-        Ok(exchange)
+        let limits = WaitLimits { silence: Some(silence), ..deadline.into() };
+        self.open_within(to, class, request, limits, deadline.saturating_duration_since(Instant::now())).await
     }
 
-    /// Sends a request that the peer may work on until `deadline`. The returned exchange fails at `first`, unless the
-    /// caller extends its deadline.
+    /// Does the same as [`Peers::open`] for a transfer of bulk data, which has no deadline. The peer may let the request wait for
+    /// at most `queueing` before it begins.
+    ///
+    /// # Errors
+    /// The same as those of [`Peers::open`].
+    pub async fn open_transfer<R: Request>(
+        &self,
+        to: &Destination,
+        request: &R,
+        limits: TransferLimits,
+        queueing: Duration,
+    ) -> Result<Exchange, CallError> {
+        self.open_within(to, ConnectionClass::Bulk, request, limits.into(), queueing).await
+    }
+
+    /// Sends a request for which the peer has `time`.
     async fn open_within<R: Request>(
         &self,
         to: &Destination,
         class: ConnectionClass,
         request: &R,
-        first: Instant,
-        deadline: Instant,
+        limits: WaitLimits,
+        time: Duration,
     ) -> Result<Exchange, CallError> {
         let message_max = frame::message_bytes_max(R::SERVICE);
-        let (send, receive) = self.stream(to, class, first).await?;
-        let left = deadline.saturating_duration_since(Instant::now());
+        let stopwatch = self.shared.world.scope.stopwatch();
+        let (connection, streams) = self.stream(to, class, limits.silence, time).await?;
         let header = RequestHeader {
             service: R::SERVICE as u8,
             method: R::METHOD,
             version: R::VERSION,
-            deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+            deadline_ms: u32::try_from(time.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX),
             length: 0,
         };
-        let mut exchange = Exchange::new(send, receive, first, message_max);
-        exchange.send_payload(frame::encode_request(header, request, message_max)?).await?;
+        let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
+        let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
+        exchange.send_request(frame::encode_request(header, request, message_max)?).await?;
         Ok(exchange)
     }
 
@@ -182,25 +198,40 @@ impl Peers {
         self.slots.map.lock().get(&(*to, ConnectionClass::Bulk))?.round_trip()
     }
 
-    /// Opens a new QUIC stream to a peer, and connects to the peer first if needed.
+    /// Opens a new QUIC stream to a peer within `time`, and connects to the peer first if needed. With a limit for `silence`,
+    /// each of the two steps has that long instead.
     async fn stream(
         &self,
         to: &Destination,
         class: ConnectionClass,
-        deadline: Instant,
-    ) -> Result<(quinn::SendStream, quinn::RecvStream), CallError> {
-        let slot = self.slot(to, class);
+        silence: Option<Duration>,
+        time: Duration,
+    ) -> Result<(PeerConnection, (quinn::SendStream, quinn::RecvStream)), CallError> {
+        let (slot, scope) = (self.slot(to, class), &self.shared.world.scope);
+        let (stopwatch, left) = (scope.stopwatch(), |spent| silence.unwrap_or(time.saturating_sub(spent)));
         // The first attempt may find that an existing connection was lost. The second attempt then opens a new
         // connection.
         for _ in 0..2 {
-            let connection = slot.connection(&self.shared, deadline).await?;
-            match tokio::time::timeout_at(deadline, connection.open_bi()).await {
+            let mut connecting = pin!(slot.connection(&self.shared));
+            let mut connected = scope.timeout(left(stopwatch.elapsed()), &mut connecting).await;
+            if connected.is_err() && silence.is_some() {
+                // Connecting takes two round trips. The own link may be as slow as it is for other peers.
+                connected = scope.timeout(2 * allowance(self.longest_round_trip()), connecting).await;
+            }
+            let connection = connected.unwrap_or(Err(UnreachableReason::Silent))?;
+            let opened = scope.timeout(left(stopwatch.elapsed()), connection.quic().open_bi()).await;
+            match opened {
                 Err(_) => return Err(CallError::TimedOut),
-                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Ok(streams)) => return Ok((connection, streams)),
                 Ok(Err(_)) => slot.forget(&connection),
             }
         }
         Err(CallError::Unreachable(UnreachableReason::Lost))
+    }
+
+    fn longest_round_trip(&self) -> Duration {
+        let slots: Vec<_> = self.slots.map.lock().values().cloned().collect();
+        slots.iter().filter_map(|slot| slot.round_trip()).max().unwrap_or_default()
     }
 
     #[cfg(test)]
@@ -208,9 +239,8 @@ impl Peers {
         &self,
         to: &Destination,
         class: ConnectionClass,
-        deadline: Instant,
-    ) -> Result<Arc<quinn::Connection>, UnreachableReason> {
-        self.slot(to, class).connection(&self.shared, deadline).await
+    ) -> Result<quinn::Connection, UnreachableReason> {
+        Ok(self.slot(to, class).connection(&self.shared).await?.quic().clone())
     }
 
     fn slot(&self, to: &Destination, class: ConnectionClass) -> Arc<ConnectionSlot> {

@@ -4,6 +4,7 @@
 //! all code uses tokio's clock, which a simulation controls.
 //!
 //! - [`Scope`] owns all tasks of a node, and can end all of them at once.
+//! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
 //! - [`Lane`] is a worker that runs blocking jobs one after another: a thread in production, a task with simulated
 //!   delays in simulation.
 //! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
@@ -11,9 +12,11 @@
 
 mod lane;
 pub mod production;
+mod running_time;
 mod scope;
 
 pub use lane::{Delivery, Job, Lane, LaneQueue};
+pub use running_time::{Expired, Stopwatch};
 pub use scope::{Killed, Offload, OwnedTask, Scope, Task};
 
 use dfs_core::backoff;

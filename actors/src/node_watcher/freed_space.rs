@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often the leader looks for uploads that have expired.
 const UPLOADS_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Time after which all earlier repair orders have ended, also if others are always in progress. A lease can begin late, when
-/// its node gets the order again.
+/// its node gets the order again. A copy on a slow link can take longer; the inventory of its target then removes it.
 const ORDERS_END_AFTER: Duration = Duration::from_millis(2 * ORDER_LEASE_MS);
 
 /// A storage node has little free space if less than one of this many parts of its space for chunks is free.

@@ -5,7 +5,7 @@ use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::engine::raft::StateView;
 use crate::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId, NodeName};
-use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use dfs_core::limit::{COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
 use dfs_core::refusal::Refusal;
@@ -192,7 +192,17 @@ impl WatcherArguments {
             _ => return Err(Refusal::Unavailable),
         }
         let Heartbeat {
-            incarnation, load, reports, leaving, slow, unreached, deleted_before, is_deleting, backup, ..
+            incarnation,
+            load,
+            reports,
+            leaving,
+            slow,
+            unreached,
+            deleted_before,
+            is_deleting,
+            backup,
+            mut copying,
+            ..
         } = heartbeat;
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
         let keeps_backups =
@@ -202,7 +212,8 @@ impl WatcherArguments {
         self.freed.record_space(node, &load);
         let position = self.position().await?;
         let reports_taken = self.record(node, incarnation, reports, inbound.deadline).await?;
-        let (orders, surplus) = self.repair.orders(node, inbound.deadline).await?;
+        copying.truncate(COPIES_AT_ONCE_MAX);
+        let (orders, surplus) = self.repair.orders(node, copying, inbound.deadline).await?;
         let orders = self.permit(node, orders)?;
         let released = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
         let freed = match released > deleted_before && !is_deleting {

@@ -8,7 +8,7 @@
 //!
 //! A target that fails does not delay others. It gets one copy at a time, with growing pauses, until a copy succeeds.
 //! After `ORDERED_TRIES_MAX` failures in a row, the copies that the leader ordered for this target are given up, so
-//! that the leader can choose another target. A copy that is not finished by its deadline is dropped, and the leader
+//! that the leader can choose another target. A copy that has not begun by its deadline is dropped, and the leader
 //! orders it again later.
 
 use dfs_core::checksum::Digest;
@@ -41,7 +41,7 @@ pub struct QueuedCopy {
     pub target: Option<NodeAddress>,
     /// Shows the target that it should store the copy. `None` if this node verifies its own copy.
     pub permit: Option<CopyPermit>,
-    /// When to give up this copy, even if it is running.
+    /// When to give up this copy if it is not running.
     pub deadline: Instant,
     /// Whether an upload or the metadata leader requested this copy.
     pub origin: CopyOrigin,

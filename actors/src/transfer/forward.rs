@@ -3,8 +3,10 @@
 //! The first storage node (the primary) receives the chunk from the client. For each other replica, a task sends the
 //! data on. The primary puts the data into a buffer of [`FORWARD_BUFFER_BYTES`], so it does not wait for the network.
 //! Dropping a [`Forward`] resets the stream to the replica, so a replica never stores an incomplete chunk.
+//!
+//! The task fails if the replica is silent. It passes the replica's reports of progress on to the client.
 
-use super::already_held;
+use super::{STALL, already_held, send_and_listen};
 use crate::storage_node::{StorageNode, destination};
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
@@ -12,12 +14,13 @@ use dfs_core::id::NodeId;
 use dfs_core::limit::FORWARD_BUFFER_BYTES;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
-use dfs_transport::exchange::CallError;
-use dfs_transport::peers::ConnectionClass;
+use dfs_transport::connection::PeerConnection;
+use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf, TransferLimits};
 use dfs_transport::world::OwnedTask;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// The progress of sending a chunk to one replica.
 #[derive(Debug)]
@@ -54,20 +57,27 @@ pub struct Forward {
     task: OwnedTask<()>,
 }
 
-/// The buffer stayed full for too long, because the replica receives too slowly.
-#[derive(Debug)]
-pub struct Stalled;
+/// A chunk that a client sends, as its replicas get it.
+#[derive(Clone)]
+pub struct ForwardedChunk {
+    /// The request to each replica.
+    pub request: WriteReplica,
+    /// If true, the chunk must fit into the buffer, and is sent with the request.
+    pub is_eager: bool,
+    /// How long a replica may be silent.
+    pub patience: Duration,
+    /// The connection of the client.
+    pub client: PeerConnection,
+}
 
 impl Forward {
     /// Starts to send a chunk to `replica`. Its progress is sent to `events`, together with `place`, the index of the
-    /// replica in the client's request. If `is_eager` is true, the chunk must fit into the buffer, and is sent with the request.
+    /// replica in the client's request.
     #[must_use]
     pub fn open(
         node: &StorageNode,
         replica: NodeAddress,
-        request: WriteReplica,
-        is_eager: bool,
-        deadline: Instant,
+        chunk: ForwardedChunk,
         place: usize,
         events: Events,
     ) -> Forward {
@@ -75,31 +85,30 @@ impl Forward {
         let room = Arc::new(Semaphore::new(FORWARD_BUFFER_BYTES));
         let (sending_node, room_of_task) = (node.clone(), room.clone());
         let task = node.scope.spawn(async move {
-            let sent = if is_eager {
-                send_eagerly(&sending_node, replica, &request, deadline, pieces).await
+            let sent = if chunk.is_eager {
+                send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {
-                send(&sending_node, replica, &request, deadline, place, &events, pieces, &room_of_task).await
+                let accepted = || drop(events.send((place, ForwardEvent::Accepted)));
+                send(&sending_node, replica, &chunk, accepted, pieces, &room_of_task).await
             };
             let event = match sent {
                 Ok(written) => ForwardEvent::Durable(written),
                 Err(error) => ForwardEvent::Failed(error),
             };
             let _ = events.send((place, event));
+            room_of_task.close();
         });
         Forward { node: replica.node, accepted: false, pieces: sender, room, task: task.owned() }
     }
 
-    /// Adds data to the buffer. If the buffer is full, waits for space until the time `patience`, and then fails.
-    pub async fn push(&self, payload: Bytes, patience: Instant) -> Result<(), Stalled> {
+    /// Adds data to the buffer. Waits while the buffer is full.
+    pub async fn push(&self, payload: Bytes) {
         let bytes = u32::try_from(payload.len().min(FORWARD_BUFFER_BYTES)).unwrap_or(u32::MAX);
-        match timeout_at(patience, self.room.acquire_many(bytes)).await {
-            Ok(Ok(permit)) => permit.forget(),
-            // The semaphore is never closed, so this is always a timeout.
-            Ok(Err(_)) | Err(_) => return Err(Stalled),
-        }
         // If the task has ended, the primary will receive the reason from `events`.
-        let _ = self.pieces.send(Piece::Payload(payload));
-        Ok(())
+        if let Ok(permit) = self.room.acquire_many(bytes).await {
+            permit.forget();
+            let _ = self.pieces.send(Piece::Payload(payload));
+        }
     }
 
     /// Sends the checksums after the last data. The primary calls this once it has verified them.
@@ -108,12 +117,24 @@ impl Forward {
     }
 }
 
+/// Sends the request to a replica.
+async fn offer(
+    node: &StorageNode,
+    replica: NodeAddress,
+    chunk: &ForwardedChunk,
+) -> Result<(SendHalf, ReceiveHalf), CallError> {
+    let limits = TransferLimits { silence: chunk.patience, stall: STALL };
+    let (send, mut receive) =
+        node.peers.open_transfer(&destination(replica), &chunk.request, limits, STALL).await?.into_split();
+    receive.share_progress_with(chunk.client.clone());
+    Ok((send, receive))
+}
+
 /// Sends the request and the whole chunk, and only then reads what the replica has answered.
 async fn send_eagerly(
     node: &StorageNode,
     replica: NodeAddress,
-    request: &WriteReplica,
-    deadline: Instant,
+    chunk: &ForwardedChunk,
     mut pieces: mpsc::UnboundedReceiver<Piece>,
 ) -> Result<ReplicaWritten, CallError> {
     let mut payload = Vec::new();
@@ -123,8 +144,7 @@ async fn send_eagerly(
             Piece::Trailer(sums, _) => break sums,
         }
     };
-    let (mut send, mut receive) =
-        node.peers.open(&destination(replica), ConnectionClass::Bulk, request, deadline).await?.into_split();
+    let (mut send, mut receive) = offer(node, replica, chunk).await?;
     let due = Instant::now();
     let sending = async {
         for piece in payload {
@@ -141,42 +161,43 @@ async fn send_eagerly(
     Ok(written)
 }
 
-#[allow(clippy::too_many_arguments, reason = "it is the body of one task, and these are all it captures")]
+/// Sends the request, calls `accepted` when the replica has answered, and then sends the pieces as they come.
 async fn send(
     node: &StorageNode,
     replica: NodeAddress,
-    request: &WriteReplica,
-    deadline: Instant,
-    place: usize,
-    events: &Events,
+    chunk: &ForwardedChunk,
+    accepted: impl FnOnce(),
     mut pieces: mpsc::UnboundedReceiver<Piece>,
     room: &Semaphore,
 ) -> Result<ReplicaWritten, CallError> {
-    let mut exchange = node.peers.open(&destination(replica), ConnectionClass::Bulk, request, deadline).await?;
-    let held = already_held(&mut exchange).await?;
-    let _ = events.send((place, ForwardEvent::Accepted));
-    while let Some(piece) = pieces.recv().await {
-        match (piece, held) {
-            (Piece::Payload(payload), None) => {
-                let bytes = payload.len();
-                exchange.send_payload(payload).await?;
-                room.add_permits(bytes);
-            }
-            (Piece::Trailer(sums, due), None) => {
-                exchange.send_message(&WriteTrailer { sums }).await?;
-                let written: ReplicaWritten = exchange.receive_message().await?;
-                node.record_latency(replica, due.elapsed());
-                exchange.finish().await?;
-                return Ok(written);
-            }
-            (Piece::Payload(payload), Some(_)) => room.add_permits(payload.len()),
-            (Piece::Trailer(..), Some(_)) => {
-                let written = exchange.receive_message().await?;
-                exchange.finish().await?;
-                return Ok(written);
+    let (mut send, mut receive) = offer(node, replica, chunk).await?;
+    let held = already_held(&mut receive).await?;
+    accepted();
+    let mut due = None;
+    let sending = async {
+        loop {
+            // Without a next piece, the primary has given up and dropped the `Forward`.
+            match pieces.recv().await.ok_or(CallError::Broken)? {
+                Piece::Payload(payload) => {
+                    let bytes = payload.len();
+                    send.send_payload(payload).await?;
+                    room.add_permits(bytes);
+                }
+                Piece::Trailer(sums, since) => {
+                    due = Some(since);
+                    return send.send_message(&WriteTrailer { sums }).await;
+                }
             }
         }
-    }
-    // The primary has given up and dropped the [`Forward`].
-    Err(CallError::Broken)
+    };
+    let written = match held {
+        Some(_) => {
+            drop(sending);
+            receive.receive_message().await?
+        }
+        None => send_and_listen(sending, |error| *error == CallError::Broken, receive.receive_message()).await?,
+    };
+    due.inspect(|due| node.record_latency(replica, due.elapsed()));
+    send.finish()?;
+    Ok(written)
 }

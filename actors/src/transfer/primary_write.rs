@@ -7,7 +7,7 @@
 //!    including the primary's, in enough failure domains. So a write with too few nodes fails early.
 //! 2. Each piece of data is added to the checksum, to the buffer of each replica, and to the disk. A replica that makes
 //!    no progress for [`FORWARD_STALL_MS`] is dropped if a quorum is possible without it. Otherwise the primary waits
-//!    for as long as the client allows. Then the write fails, so that the client can choose other nodes.
+//!    while bytes move. If they do not, the write fails, so that the client can choose other nodes.
 //! 3. The replicas receive the checksums only after the primary has compared its own with those of the client.
 //! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
 //!    makes the copies that are still missing.
@@ -18,9 +18,9 @@
 //! While the client waits, it receives a keep-alive every
 //! [`STILL_WORKING_INTERVAL_MS`](dfs_core::limit::STILL_WORKING_INTERVAL_MS).
 
-use super::TransferError;
 use super::copy::{CopyJob, copy_to};
-use super::forward::{Forward, ForwardEvent};
+use super::forward::{Forward, ForwardEvent, ForwardedChunk};
+use super::{LIMITS, TransferError, on_disk};
 use crate::engine::chunk_store::{BeginWrite, ChunkWriter};
 use crate::storage_node::StorageNode;
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
     DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, SMALL_FILE_BYTES_MAX,
+    STALLS_PER_SILENCE,
     STRAGGLER_WAIT_MS,
 };
 use dfs_core::refusal::Refusal;
@@ -38,14 +39,16 @@ use dfs_core::wire::chunk::{
 };
 use dfs_core::wire::membership::{LateReport, Report};
 use dfs_core::wire::metadata::GroupPlacement;
+use dfs_transport::connection::PeerConnection;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// Serves one [`WriteChunk`] request, with which a client uploads a chunk. Waits for `turn` (a permit) first, and holds
 /// the permit until the transfer ends.
@@ -57,13 +60,14 @@ pub async fn serve<T>(node: StorageNode, turn: impl Future<Output = T>, inbound:
         Ok(request) => request,
         Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),
     };
-    let (deadline, exchange) = (inbound.deadline, inbound.exchange);
+    let (deadline, mut exchange) = (inbound.deadline, inbound.exchange);
+    exchange.limit_transfer(LIMITS);
     let (mut send, mut receive) = exchange.into_split();
     let turn = timeout_at(deadline, turn);
     let Ok(_permit) = send.send_while(&WriteAnswer::Waiting, turn).await else {
         return drop(send.refuse(Refusal::Overloaded).await);
     };
-    match write(&node, &request, &mut send, &mut receive, deadline).await {
+    match write(&node, &request, &mut send, &mut receive).await {
         Ok((written, length)) => {
             let report = LateReport {
                 chunk: request.chunk,
@@ -106,7 +110,7 @@ struct AcceptedWrite {
     placement: GroupPlacement,
     /// The other storage nodes that should store a copy.
     replicas: Vec<NodeAddress>,
-    /// How long a replica may make no progress if the write cannot succeed without it. After that, the write fails.
+    /// How long a replica may be silent. After that, it is dropped.
     patience: Duration,
     /// The name in the certificate of the client.
     client: String,
@@ -137,6 +141,11 @@ impl AcceptedWrite {
     /// Returns true if the chunk may be that of a small file, which the metadata does not know before its commit.
     fn may_be_small_file(&self) -> bool {
         self.chunk.index.0 == 0 && self.length < self.placement.chunk_size.bytes().min(SMALL_FILE_BYTES_MAX)
+    }
+
+    /// Returns how long the write may make no progress while it waits for a replica that it needs.
+    fn stall(&self) -> Duration {
+        self.patience * STALLS_PER_SILENCE
     }
 
     /// Returns the copy of the chunk that `target` should get.
@@ -174,18 +183,18 @@ async fn write(
     request: &AcceptedWrite,
     send: &mut SendHalf,
     receive: &mut ReceiveHalf,
-    deadline: Instant,
 ) -> Result<(ChunkWritten, u32), TransferError> {
-    let begin = node.store.begin_write(request.chunk, request.epoch, request.length);
+    let client = receive.connection().clone();
+    let begin = on_disk(node, node.store.begin_write(request.chunk, request.epoch, request.length));
     match send.send_while(&WriteAnswer::Waiting, begin).await {
         Ok(BeginWrite::Held(checksum)) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
-            let copying = Box::pin(held(node, request, checksum, deadline));
+            let copying = Box::pin(held(node, request, checksum, &client));
             Ok((send.send_while(&WriteReply::Waiting, copying).await?, request.length))
         }
         Ok(BeginWrite::Write(mut writer)) => {
             let is_eager = request.length <= EAGER_CHUNK_BYTES_MAX && receive.has_more();
-            let mut replication = Replication::open(node, request, is_eager, deadline);
+            let mut replication = Replication::open(node, request, is_eager, &client);
             if !is_eager {
                 send.send_while(&WriteAnswer::Waiting, replication.await_accepts()).await?;
                 send.send_message(&WriteAnswer::Send).await?;
@@ -203,7 +212,7 @@ async fn write(
             let _ = send.send_message(&WriteAnswer::Send).await;
             Ok(written)
         }
-        Err(error) => Err(TransferError::Refused(error.into())),
+        Err(refusal) => Err(refusal.into()),
     }
 }
 
@@ -212,27 +221,37 @@ async fn held(
     node: &StorageNode,
     request: &AcceptedWrite,
     checksum: Digest,
-    deadline: Instant,
+    client: &PeerConnection,
 ) -> Result<ChunkWritten, TransferError> {
     let mut holders = vec![(node.id, node.prove(request.chunk, request.epoch, checksum))];
     let mut copies: FuturesUnordered<_> = request
         .replicas
         .iter()
-        .map(|replica| async move { (replica.node, copy_to(node, request.copy_to(*replica), deadline).await) })
+        .map(|replica| async move { (replica.node, copy_to(node, request.copy_to(*replica), Some(client)).await) })
         .collect();
-    let mut patience = deadline.min(Instant::now() + request.patience);
+    let (mut stalled, mut stragglers) = (pin!(client.stalled(request.stall())), pin!(Fuse::terminated()));
     loop {
-        if request.has_quorum(|node| holders.iter().any(|(holder, _)| *holder == node)) {
-            patience = patience.min(Instant::now() + Duration::from_millis(STRAGGLER_WAIT_MS));
+        if stragglers.is_terminated() && request.has_quorum(|node| holders.iter().any(|(holder, _)| *holder == node)) {
+            stragglers.set(wait_for_stragglers(node).fuse());
         }
-        match timeout_at(patience, copies.next()).await {
-            Ok(Some((node, Ok(written)))) => holders.push((node, written.proof)),
-            Ok(Some((_, Err(error)))) => tracing::debug!(chunk = %request.chunk, %error, "a copy failed"),
-            Ok(None) | Err(_) => break,
+        tokio::select! {
+            biased;
+            copied = copies.next() => match copied {
+                Some((node, Ok(written))) => holders.push((node, written.proof)),
+                Some((_, Err(error))) => tracing::debug!(chunk = %request.chunk, %error, "a copy failed"),
+                None => break,
+            },
+            () = &mut stragglers => break,
+            () = &mut stalled => break,
         }
     }
     drop(copies);
     finish(node, request, request.length, checksum, holders)
+}
+
+/// Waits for as long as further replicas may take once enough copies are durable.
+async fn wait_for_stragglers(node: &StorageNode) {
+    node.scope.stopwatch().reach(Duration::from_millis(STRAGGLER_WAIT_MS)).await;
 }
 
 /// Completes a write. Fails if the nodes that have stored the chunk are no write quorum. Otherwise queues the missing
@@ -261,7 +280,8 @@ fn finish(
 struct Replication<'a> {
     node: &'a StorageNode,
     request: &'a AcceptedWrite,
-    deadline: Instant,
+    /// The connection of the client. It makes progress while bytes arrive here or at a replica.
+    client: &'a PeerConnection,
     /// The replicas that may still store the chunk, in the order of the request. `None` if a replica is done or has
     /// failed.
     forwards: Vec<Option<Forward>>,
@@ -273,19 +293,23 @@ struct Replication<'a> {
 }
 
 impl<'a> Replication<'a> {
-    fn open(node: &'a StorageNode, request: &'a AcceptedWrite, is_eager: bool, deadline: Instant) -> Replication<'a> {
+    fn open(
+        node: &'a StorageNode,
+        request: &'a AcceptedWrite,
+        is_eager: bool,
+        client: &'a PeerConnection,
+    ) -> Replication<'a> {
         let (sender, events) = mpsc::unbounded_channel();
         let AcceptedWrite { chunk, epoch, length, .. } = *request;
         let offer = WriteReplica { chunk, epoch, length, permit: request.permit() };
+        let chunk = ForwardedChunk { request: offer, is_eager, patience: request.patience, client: client.clone() };
         let forwards = request
             .replicas
             .iter()
             .enumerate()
-            .map(|(place, replica)| {
-                Some(Forward::open(node, *replica, offer.clone(), is_eager, deadline, place, sender.clone()))
-            })
+            .map(|(place, replica)| Some(Forward::open(node, *replica, chunk.clone(), place, sender.clone())))
             .collect();
-        Replication { node, request, deadline, forwards, durable: Vec::new(), outdated: Vec::new(), events }
+        Replication { node, request, client, forwards, durable: Vec::new(), outdated: Vec::new(), events }
     }
 
     fn open_to(&self, node: NodeId) -> Option<&Forward> {
@@ -324,6 +348,8 @@ impl<'a> Replication<'a> {
             ForwardEvent::Failed(error) => {
                 if error.needs_new_token() {
                     self.outdated.push(node);
+                } else if error == CallError::TimedOut {
+                    self.node.record_latency(self.request.replicas[place], self.request.patience);
                 }
                 tracing::info!(chunk = %self.request.chunk, replica = %node, %error, "a replica does not take the chunk");
                 self.forwards[place] = None;
@@ -332,16 +358,19 @@ impl<'a> Replication<'a> {
     }
 
     async fn await_accepts(&mut self) -> Result<(), TransferError> {
-        let patience = Instant::now() + self.request.patience;
+        let mut stalled = pin!(self.client.stalled(self.request.stall()));
         while !self.request.has_quorum(|node| self.is_durable(node) || self.open_to(node).is_some_and(|to| to.accepted))
         {
             if !self.is_possible() {
                 return Err(self.too_few());
             }
-            match timeout_at(self.deadline.min(patience), self.events.recv()).await {
-                Ok(Some((place, event))) => self.take(place, event),
-                Ok(None) => return Err(self.too_few()),
-                Err(_) => {
+            tokio::select! {
+                biased;
+                event = self.events.recv() => match event {
+                    Some((place, event)) => self.take(place, event),
+                    None => return Err(self.too_few()),
+                },
+                () = &mut stalled => {
                     // Replicas that have not replied in time count as failed.
                     let silent = |forward: &Option<Forward>| forward.as_ref().is_some_and(|forward| !forward.accepted);
                     self.forwards.iter_mut().filter(|forward| silent(forward)).for_each(|forward| *forward = None);
@@ -364,7 +393,7 @@ impl<'a> Replication<'a> {
         exchange.expect_payload(u64::from(self.request.length));
         while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
             self.forward(&payload).await?;
-            writer.write_and_inspect(&payload, |blocks| hasher.update(blocks)).await.map_err(Refusal::from)?;
+            on_disk(self.node, writer.write_and_inspect(&payload, |blocks| hasher.update(blocks))).await?;
         }
         let trailer: WriteTrailer = exchange.receive_message().await?;
         let sums = hasher.finish();
@@ -382,10 +411,12 @@ impl<'a> Replication<'a> {
         for (place, replica) in request.replicas.iter().enumerate() {
             let Some(forward) = &self.forwards[place] else { continue };
             let needed = !request.has_quorum(|node| node != replica.node && self.may_store(node));
-            let stall = if needed { self.request.patience } else { Duration::from_millis(FORWARD_STALL_MS) };
-            let patience = self.deadline.min(Instant::now() + stall);
-            if forward.push(payload.clone(), patience).await.is_ok() {
-                continue;
+            let stall = if needed { request.stall() } else { Duration::from_millis(FORWARD_STALL_MS) };
+            tokio::select! {
+                biased;
+                () = forward.push(payload.clone()) => continue,
+                () = self.client.stalled(stall), if needed => {}
+                () = async { self.node.scope.stopwatch().reach(stall).await }, if !needed => {}
             }
             tracing::info!(chunk = %self.request.chunk, replica = %forward.node, "dropped a replica that is too slow");
             self.node.record_latency(*replica, stall);
@@ -400,28 +431,25 @@ impl<'a> Replication<'a> {
         for forward in self.forwards.iter().flatten() {
             forward.complete(sums.clone());
         }
-        let seal = writer.seal(sums);
-        tokio::pin!(seal);
-        let begun = Instant::now();
-        let (mut sealed, mut patience) = (false, self.deadline);
+        let (node, client, begun) = (self.node, self.client, Instant::now());
+        let mut seal = pin!(on_disk(node, writer.seal(sums)));
+        let (mut sealed, mut stalled, mut stragglers) = (false, pin!(Fuse::terminated()), pin!(Fuse::terminated()));
         while !sealed || self.forwards.iter().any(Option::is_some) {
-            if sealed && self.request.has_quorum(|node| self.is_durable(node)) {
-                patience = patience.min(Instant::now() + Duration::from_millis(STRAGGLER_WAIT_MS));
+            if sealed && stragglers.is_terminated() && self.request.has_quorum(|node| self.is_durable(node)) {
+                stragglers.set(wait_for_stragglers(node).fuse());
             }
             tokio::select! {
                 biased;
                 outcome = &mut seal, if !sealed => {
-                    outcome.map_err(Refusal::from)?;
+                    outcome?;
                     sealed = true;
                     // A replica may take as long as the disk of this node did, plus the time that the client allows.
-                    patience = patience.min(Instant::now() + begun.elapsed() + self.request.patience);
+                    stalled.set(client.stalled(begun.elapsed() + self.request.stall()).fuse());
                 }
                 Some((place, event)) = self.events.recv() => self.take(place, event),
-                () = sleep_until(patience) => break,
+                () = &mut stragglers => break,
+                () = &mut stalled => break,
             }
-        }
-        if !sealed {
-            return Err(Refusal::DeadlineExceeded.into());
         }
         // The other replicas took at least this long.
         for (forward, replica) in self.forwards.iter().zip(&self.request.replicas) {

@@ -3,7 +3,7 @@
 //! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If a later block is
 //! damaged, the stream is reset, and the reader gets an error.
 
-use super::TransferError;
+use super::{LIMITS, TransferError, on_disk};
 use crate::storage_node::StorageNode;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::refusal::Refusal;
@@ -26,14 +26,22 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),
     };
     let (deadline, mut exchange) = (inbound.deadline, inbound.exchange);
+    exchange.limit_transfer(LIMITS);
     let permit = tokio::select! {
         biased;
         permit = timeout_at(deadline, permit) => permit,
         () = exchange.send_until_gone(&ReadAnswer::Waiting) => return,
     };
-    let Ok(_permit) = permit else { return drop(exchange.refuse(Refusal::Overloaded).await) };
+    let Ok(permit) = permit else { return drop(exchange.refuse(Refusal::Overloaded).await) };
     match read(&node, &request, &mut exchange).await {
-        Ok(trailer) => drop(exchange.reply(&trailer).await),
+        Ok(trailer) => {
+            drop(permit);
+            let (mut send, _) = exchange.into_split();
+            // Megabytes can still wait for a slow link when the reader turns to another replica.
+            if send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok() && trailer.length > BLOCK_BYTES {
+                send.discard_if_unwanted().await;
+            }
+        }
         Err(TransferError::Refused(refusal)) => {
             if refusal == Refusal::ChunkDamaged {
                 tracing::error!(chunk = %request.chunk, epoch = %request.epoch, "a stored copy is damaged and is not served");
@@ -47,7 +55,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
 }
 
 async fn read(node: &StorageNode, request: &ReadChunk, exchange: &mut Exchange) -> Result<ReadTrailer, TransferError> {
-    let reader = node.store.read(request.chunk, request.epoch).await.map_err(Refusal::from)?;
+    let reader = on_disk(node, node.store.read(request.chunk, request.epoch)).await?;
     let chunk_length = reader.sums().length;
     if request.length == 0 || request.offset >= chunk_length {
         return Err(Refusal::Malformed.into());
@@ -58,12 +66,12 @@ async fn read(node: &StorageNode, request: &ReadChunk, exchange: &mut Exchange) 
     let length = end - offset;
 
     // The first part is read before the reply begins. So if that part is damaged, the reader receives this reason.
-    let mut payload = reader.read(offset, end).await.map_err(Refusal::from)?;
+    let mut payload = on_disk(node, reader.read(offset, end)).await?;
     exchange.send_message(&ReadAnswer::Found(FoundBytes { sums: reader.sums().clone(), offset, length })).await?;
     let mut at = offset + payload.len() as u32;
     while at < end {
         // The next part is read while this one is sent.
-        let (sent, next) = tokio::join!(exchange.send_payload(payload), reader.read(at, end));
+        let (sent, next) = tokio::join!(exchange.send_payload(payload), on_disk(node, reader.read(at, end)));
         sent?;
         payload = next.map_err(|error| {
             tracing::error!(chunk = %request.chunk, epoch = %request.epoch, %error, "a stored copy is damaged and is not sent whole");

@@ -4,28 +4,32 @@
 //! block. For repair, the request contains the expected checksum. This node then computes the checksum of the received
 //! chunk, and reads the stored chunk back to verify it. If the chunk was already stored here but is damaged, it is
 //! replaced.
+//!
+//! The sender receives keep-alives all the time. They tell it whether bytes arrive here.
 
-use super::TransferError;
 use super::read_back::{read_back, read_back_from_disk};
-use crate::engine::chunk_store::{BeginWrite, RecordKey};
+use super::{LIMITS, TransferError, on_disk};
+use crate::engine::chunk_store::{BeginWrite, ChunkWriter, RecordKey};
 use crate::storage_node::StorageNode;
 use dfs_core::checksum::{BlockCrcs, ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::NodeId;
-use dfs_core::limit::{BULK_IDLE_MS, CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
+use dfs_core::limit::{CHUNK_BYTES_MAX, DISK_PIECE_BYTES};
 use dfs_core::refusal::Refusal;
 use dfs_core::token::Permission;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten, WriteAnswer, WriteReplica, WriteTrailer};
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::exchange::{CallError, Exchange};
+use dfs_transport::exchange::{ReceiveHalf, SendHalf, TransferLimits};
+use std::pin::pin;
 use std::time::Duration;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
+
+/// How long a sender that responds may send nothing. A primary can wait for minutes while other chunks use the slow link of its
+/// client, and gives up by itself.
+const SENDER_STALL: Duration = Duration::from_secs(600);
 
 /// Serves one [`WriteReplica`] request, with which another storage node sends a copy of a chunk. Waits for `permit`
 /// first, and holds it until the transfer ends.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
-    let Ok(_permit) = timeout_at(inbound.deadline, permit).await else {
-        return drop(inbound.exchange.refuse(Refusal::Overloaded).await);
-    };
     let source = inbound.peer.node().ok_or(Refusal::NotPermitted);
     let allowed = source.and_then(|source| {
         let request = inbound.decode::<WriteReplica>()?;
@@ -36,13 +40,18 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),
     };
     let mut exchange = inbound.exchange;
-    match write(&node, &request, &mut exchange).await {
+    exchange.limit_transfer(TransferLimits { stall: SENDER_STALL, ..LIMITS });
+    let (mut send, mut receive) = exchange.into_split();
+    let Ok(_permit) = send.keep_alive_while(timeout_at(inbound.deadline, permit)).await else {
+        return drop(send.refuse(Refusal::Overloaded).await);
+    };
+    match write(&node, &request, &mut send, &mut receive).await {
         // If this reply is lost, the sender offers the chunk again, and this node replies that it already has the
         // chunk.
-        Ok(written) => drop(exchange.reply(&written).await),
+        Ok(written) => drop(send.send_message(&written).await.and_then(|()| send.finish())),
         Err(TransferError::Refused(refusal)) => {
             tracing::info!(chunk = %request.chunk, epoch = %request.epoch, %refusal, "refused a replica write");
-            let _ = exchange.refuse(refusal).await;
+            let _ = send.refuse(refusal).await;
         }
         Err(TransferError::Lost(error)) => {
             tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, %error, "a replica write lost its primary");
@@ -74,48 +83,51 @@ fn check(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Result<(
 async fn write(
     node: &StorageNode,
     request: &WriteReplica,
-    exchange: &mut Exchange,
+    send: &mut SendHalf,
+    receive: &mut ReceiveHalf,
 ) -> Result<ReplicaWritten, TransferError> {
-    let mut writer = match begin(node, request).await? {
+    let writer = match send.keep_alive_while(Box::pin(on_disk(node, begin(node, request)))).await? {
         BeginWrite::Held(checksum) => {
-            exchange.send_message(&WriteAnswer::Held { checksum }).await?;
+            send.send_message(&WriteAnswer::Held { checksum }).await?;
             return Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum) });
         }
         BeginWrite::Write(writer) => writer,
     };
     // A sender that has not waited for the answer gets it in one packet with the reply.
-    let is_eager = exchange.has_more();
+    let is_eager = receive.has_more();
     if !is_eager {
-        exchange.send_message(&WriteAnswer::Send).await?;
+        send.send_message(&WriteAnswer::Send).await?;
     }
-    let mut received = ReceivedSums::new(request.permit.expected());
-    exchange.expect_payload(u64::from(request.length));
-    while let Some(payload) = arrives(exchange.receive_payload(DISK_PIECE_BYTES)).await? {
-        writer.write_and_inspect(&payload, |blocks| received.update(blocks)).await.map_err(Refusal::from)?;
-    }
-    let WriteTrailer { sums } = arrives(exchange.receive_message()).await?;
-    sums.check_shape().map_err(|_| Refusal::Malformed)?;
-    if !received.matches(&sums) {
-        return Err(Refusal::ChecksumMismatch.into());
-    }
-    writer.seal(&sums).await.map_err(Refusal::from)?;
-    tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length = request.length, "a replica is durable");
-    if let Some(expected) = request.permit.expected() {
-        read_back(node, request.chunk, request.epoch, expected).await?;
-    }
-    let checksum = sums.checksum();
+    let checksum = send.keep_alive_while(pin!(store(node, request, receive, writer))).await?;
     if is_eager {
-        exchange.send_message(&WriteAnswer::Send).await?;
+        send.send_message(&WriteAnswer::Send).await?;
     }
     Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum) })
 }
 
-/// Waits for the next part of the transfer, but not much longer than a connection may be idle.
-///
-/// If this process was suspended, QUIC takes the pause for a slow network, and notices much later than usual that the
-/// sender has given up (RFC 9000, section 10.1). Until then, nobody else could write the chunk.
-async fn arrives<T>(part: impl Future<Output = Result<T, CallError>>) -> Result<T, CallError> {
-    timeout(Duration::from_millis(2 * BULK_IDLE_MS), part).await.unwrap_or(Err(CallError::TimedOut))
+/// Receives the bytes of a chunk and makes them durable. Returns their checksum.
+async fn store(
+    node: &StorageNode,
+    request: &WriteReplica,
+    exchange: &mut ReceiveHalf,
+    mut writer: ChunkWriter,
+) -> Result<Digest, TransferError> {
+    let mut received = ReceivedSums::new(request.permit.expected());
+    exchange.expect_payload(u64::from(request.length));
+    while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
+        on_disk(node, writer.write_and_inspect(&payload, |blocks| received.update(blocks))).await?;
+    }
+    let WriteTrailer { sums } = exchange.receive_message().await?;
+    sums.check_shape().map_err(|_| Refusal::Malformed)?;
+    if !received.matches(&sums) {
+        return Err(Refusal::ChecksumMismatch.into());
+    }
+    on_disk(node, writer.seal(&sums)).await?;
+    tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length = request.length, "a replica is durable");
+    if let Some(expected) = request.permit.expected() {
+        on_disk(node, read_back(node, request.chunk, request.epoch, expected)).await?;
+    }
+    Ok(sums.checksum())
 }
 
 /// Starts to write the chunk, unless it is already stored. For repair, a chunk that is already stored is verified

@@ -2,32 +2,37 @@
 //!
 //! [`Race`] decides which replicas are read. If a read fails, another replica is tried. If a read is late, the next
 //! replica is read too; the first one to deliver wins, and the other reads are cancelled. If all replicas fail, the
-//! client asks the metadata leader again where the chunk is, because a repair may have moved it.
+//! client asks the metadata leader again where the chunk is, because a repair may have moved it. Reads that all make
+//! progress are [compared](super::comparison).
 //!
 //! Each additional read needs memory from the budget of the transfer. If none is free, the read that has made no
 //! progress for the longest time is aborted, and the new read uses its memory.
 
+use super::comparison::Comparison;
 use super::locations::{Location, Locations};
 use super::race::{Race, RaceStep};
 use super::replica::{ReadProgress, read_replica};
 use crate::client::Inner;
 use crate::error::{ClientError, TransferFailure};
+use crate::hedging::ReadPatience;
 use crate::memory::{MemoryBudget, MemoryPermit};
 use crate::peer_health::PeerRank;
 use bytes::Bytes;
-use dfs_core::id::{ChunkIndex, FileId, NodeId};
+use dfs_core::id::{ChunkIndex, FileId, NodeId, Role};
 use dfs_core::limit::PEER_BACKOFF;
 use dfs_core::range::ChunkSpan;
 use dfs_core::refusal::Refusal;
+use dfs_transport::connection::allowance;
 use dfs_transport::exchange::CallError;
+use dfs_transport::peers::Destination;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::time::{Instant, sleep, sleep_until};
+use std::time::Duration;
+use tokio::time::sleep;
 
-/// Minimum number of times that a read tries all replicas. The chunk may have moved to other storage nodes meanwhile, or
-/// this process may have stood still for longer than all timeouts.
+/// Minimum number of times that a read tries all replicas. The chunk may have moved to other storage nodes meanwhile.
 const ROUNDS_MIN: u32 = 2;
 
 /// The part of one chunk that a download needs.
@@ -67,12 +72,16 @@ pub(super) async fn fetch_part(
     budget: &MemoryBudget,
 ) -> Result<Bytes, ClientError> {
     const UNKNOWN: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
-    let begun = Instant::now();
+    let admission = client.receiving.admit(target.blocks().length).await;
+    let begun = client.world.scope.stopwatch();
     let ReadTarget { file, content, index, .. } = target;
     let mut failures = Failures::new();
     let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
     for round in 1.. {
         if let Some(bytes) = race_once(client, target, &location, budget, &mut failures).await {
+            if let Some(admission) = admission {
+                admission.succeed(begun.elapsed());
+            }
             return Ok(bytes);
         }
         let is_hopeless = failures.values().all(is_lasting) || begun.elapsed() >= client.settings.read_timeout;
@@ -95,14 +104,24 @@ async fn race_once(
     failures: &mut Failures,
 ) -> Option<Bytes> {
     let length = target.blocks().length;
-    let mut race = Race::new(&location.replicas, client.hedging.begin_read(length), client.settings.read_patience);
+    let (usual, delay) = (client.hedging.begin_read(length), delay_of_link(client, location));
+    let patience = ReadPatience { stall: usual.stall + delay, total: usual.total + delay, ..usual };
+    let mut race = Race::new(&location.replicas, patience, client.settings.read_patience + delay);
+    let (stopwatch, mut comparison) = (client.world.scope.stopwatch(), Comparison::default());
     let mut reads = FuturesUnordered::new();
     let mut running = Running::new();
     // Memory of all running reads but one. The caller holds the memory for that one.
     let mut further: Vec<MemoryPermit> = Vec::new();
     loop {
-        let now = Instant::now();
+        let now = stopwatch.now();
         watch(&mut race, &running);
+        let received = running.iter().map(|(node, (progress, _))| (*node, progress.received())).collect();
+        if let Some(winner) = comparison.winner(now, length, received) {
+            running.extract_if(.., |node, _| *node != winner).for_each(|(_, (_, stop))| stop.abort());
+            further.clear();
+            race.keep_only(winner);
+            continue;
+        }
         let may_add = |late: &[NodeId], next: NodeId| {
             has_room(running.len(), &mut further, budget, length)
                 && (is_better(&client.peer_health.ranks(), late, next) || client.hedging.spend())
@@ -110,7 +129,7 @@ async fn race_once(
         let step = race.next_step(now, may_add);
         let until = match step {
             RaceStep::AllFailed => return None,
-            RaceStep::Wait(until) => until,
+            RaceStep::Wait(until) => until.into_iter().chain(comparison.ends()).min(),
             RaceStep::Start(replica) => {
                 if !has_room(running.len(), &mut further, budget, length)
                     && let Some((node, (_, stop))) = race.least_active().and_then(|node| running.remove_entry(&node))
@@ -119,11 +138,14 @@ async fn race_once(
                     race.give_up(node);
                     client.peer_health.record_overtaken(node);
                 }
-                let progress = Arc::new(ReadProgress::new(now));
+                let progress = Arc::new(ReadProgress::new(stopwatch.clone()));
                 let (stop, registration) = AbortHandle::new_pair();
                 running.insert(replica.0, (Arc::clone(&progress), stop));
-                let reading =
-                    async move { (replica.0, read_replica(client, target, location, replica, &progress).await) };
+                let reading = async move {
+                    let begun = client.world.scope.stopwatch();
+                    let read = read_replica(client, target, location, replica, &progress).await;
+                    (replica.0, read.map_err(|failure| failure.explained(&begun)))
+                };
                 reads.push(Abortable::new(Box::pin(reading), registration));
                 continue;
             }
@@ -131,11 +153,11 @@ async fn race_once(
         let ended = tokio::select! {
             biased;
             Some(ended) = reads.next() => ended,
-            () = sleep_until(until.unwrap_or(now)), if until.is_some() => continue,
+            () = stopwatch.sleep_until(until.unwrap_or(now)), if until.is_some() => continue,
         };
         // Aborted reads have no result.
         let Ok((node, outcome)) = ended else { continue };
-        let now = Instant::now();
+        let now = stopwatch.now();
         running.remove(&node);
         match outcome {
             Ok((bytes, timing)) => {
@@ -158,6 +180,18 @@ async fn race_once(
             }
         }
     }
+}
+
+/// Returns how much longer a read may take because even the nearest replica is far away, or the client's link is busy.
+fn delay_of_link(client: &Inner, location: &Location) -> Duration {
+    let round_trips = location.replicas.iter().filter_map(|(node, readable)| {
+        client.peers.round_trip(&Destination {
+            address: readable.as_ref()?.address,
+            role: Role::Storage,
+            node: Some(*node),
+        })
+    });
+    allowance(round_trips.min().unwrap_or_default())
 }
 
 /// Reports the progress of the running reads to `race`, which decides when to read from another replica.

@@ -30,6 +30,8 @@ pub(super) struct Race {
     replacing: bool,
     /// True once the caller has refused an extra read. The caller is not asked again until a read fails.
     refused: bool,
+    /// True once the best of several reads was chosen. From then on, a read is late only if it makes no progress.
+    is_decided: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +64,7 @@ impl Race {
             waiting: replicas.iter().copied().collect(),
             replacing: false,
             refused: false,
+            is_decided: false,
         }
     }
 
@@ -114,6 +117,12 @@ impl Race {
         self.running.remove(&node);
     }
 
+    /// Records that all reads but the one from `winner` were aborted, because it is the best.
+    pub(super) fn keep_only(&mut self, winner: NodeId) {
+        self.running.retain(|node, _| *node == winner);
+        (self.is_decided, self.refused, self.replacing) = (true, true, false);
+    }
+
     /// Returns the nodes whose reads are late and started before the read from `winner`.
     pub(super) fn overtaken_by(&self, winner: NodeId, now: Instant) -> Vec<NodeId> {
         let Some(won) = self.running.get(&winner) else { return Vec::new() };
@@ -136,7 +145,8 @@ impl Race {
     }
 
     fn late_at(&self, read: &RunningRead) -> Instant {
-        (read.moved + self.patience.stall).min(read.begun + self.patience.total)
+        let still = read.moved + self.patience.stall;
+        if self.is_decided { still } else { still.min(read.begun + self.patience.total) }
     }
 
     /// Returns when `read` is so late that another replica must be read, even if the limit for second reads of late
@@ -145,7 +155,7 @@ impl Race {
     fn replaced_at(&self, read: &RunningRead) -> Instant {
         let still = read.moved + self.still_max;
         let whole = read.begun + self.patience.total.max(self.still_max);
-        if self.patience.is_measured { still.min(whole) } else { still }
+        if self.patience.is_measured && !self.is_decided { still.min(whole) } else { still }
     }
 
     /// Calls `when` for each running read and returns the latest result. Returns `None` if no read is running, or if

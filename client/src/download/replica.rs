@@ -8,33 +8,45 @@ use super::locations::{Location, ReadableNode};
 use super::race::Replica;
 use crate::client::Inner;
 use crate::error::TransferFailure;
-use crate::flow::{self, PIECE_BYTES};
+use crate::flow::PIECE_BYTES;
 use crate::hedging::ReadTiming;
 use bytes::{Bytes, BytesMut};
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::Role;
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk, ReadTrailer};
-use dfs_transport::exchange::CallError;
-use dfs_transport::peers::{ConnectionClass, Destination};
-use dfs_transport::world::Scope;
-use std::future::Future;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use dfs_transport::exchange::{CallError, TransferLimits};
+use dfs_transport::peers::Destination;
+use dfs_transport::world::{Scope, Stopwatch};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// The progress of one read from a storage node. The [race](super::race) between replicas uses it to find late reads.
 #[derive(Debug)]
 pub(super) struct ReadProgress {
+    /// The clock of the race.
+    stopwatch: Stopwatch,
     begun: Instant,
+    received: AtomicU32,
     /// Microseconds from `begun` to the last progress.
     last: AtomicU64,
     arrived: AtomicBool,
 }
 
 impl ReadProgress {
-    pub(super) fn new(begun: Instant) -> ReadProgress {
-        ReadProgress { begun, last: AtomicU64::new(0), arrived: AtomicBool::new(false) }
+    pub(super) fn new(stopwatch: Stopwatch) -> ReadProgress {
+        let (received, last, arrived) = Default::default();
+        ReadProgress { begun: stopwatch.now(), stopwatch, received, last, arrived }
+    }
+
+    /// Returns the number of bytes that have arrived.
+    pub(super) fn received(&self) -> u32 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.stopwatch.now().saturating_duration_since(self.begun)
     }
 
     /// Returns when the read last made progress.
@@ -48,7 +60,7 @@ impl ReadProgress {
     }
 
     fn moved(&self) {
-        let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.last.store(micros, Ordering::Relaxed);
     }
 }
@@ -64,26 +76,29 @@ pub(super) async fn read_replica(
     let ReadableNode { address, token } = readable.ok_or(TransferFailure::NoAddress)?;
     let stall = client.settings.stall_timeout;
     let blocks = target.blocks();
-    // A busy node sends keep-alive messages until it has time for the request.
-    let deadline = Instant::now() + client.settings.operation_timeout + flow::longest(blocks.length);
     let to = Destination { address, role: Role::Storage, node: Some(node) };
     let (chunk, epoch) = (location.chunk, location.epoch);
     let request = ReadChunk { chunk, epoch, offset: blocks.offset, length: blocks.length, token };
-    let mut exchange = moving(stall, async {
-        let mut exchange = client.peers.open(&to, ConnectionClass::Bulk, &request, deadline).await?;
-        exchange.finish().await?;
-        Ok(exchange)
-    })
-    .await?;
-    // Keep-alive messages do not count as progress, because another replica may be less busy.
-    let answer = loop {
-        match moving(stall, exchange.receive_message()).await? {
-            ReadAnswer::Waiting => {}
-            ReadAnswer::Found(found) => break found,
+    let (limits, queueing) = (TransferLimits { silence: stall, stall }, client.settings.operation_timeout);
+    let mut exchange = client.peers.open_transfer(&to, &request, limits, queueing).await?;
+    exchange.finish().await?;
+    let connection = exchange.connection().clone();
+    // A busy node sends keep-alives until it has time for the request. They do not count as progress, because another
+    // replica may be less busy.
+    let found = async {
+        loop {
+            if let ReadAnswer::Found(found) = exchange.receive_message().await? {
+                return Ok::<_, CallError>(found);
+            }
         }
     };
+    let answer = tokio::select! {
+        biased;
+        found = found => found?,
+        () = connection.stalled(queueing) => return Err(TransferFailure::Stalled),
+    };
     progress.moved();
-    let first_byte = progress.begun.elapsed();
+    let first_byte = progress.elapsed();
     let sums = answer.sums;
     let fits = sums.check_shape().is_ok()
         && (sums.length, answer.offset, answer.length) == (target.chunk_length, blocks.offset, blocks.length)
@@ -93,16 +108,20 @@ pub(super) async fn read_replica(
     }
     exchange.expect_payload(u64::from(blocks.length));
     let mut bytes = BytesMut::with_capacity(blocks.length as usize);
-    while let Some(piece) = moving(stall, exchange.receive_payload(PIECE_BYTES)).await? {
-        progress.moved();
+    while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
         bytes.extend_from_slice(&piece);
+        // One wait can deliver many packets. Reading the clock for each would cost more than copying it.
+        if !exchange.has_more() {
+            progress.moved();
+            progress.received.store(bytes.len() as u32, Ordering::Relaxed);
+        }
     }
-    let trailer: ReadTrailer = moving(stall, exchange.receive_message()).await?;
+    let trailer: ReadTrailer = exchange.receive_message().await?;
     if trailer.length != blocks.length {
         return Err(TransferFailure::WrongBytes);
     }
     progress.arrived.store(true, Ordering::Relaxed);
-    let transfer = progress.begun.elapsed().saturating_sub(first_byte);
+    let transfer = progress.elapsed().saturating_sub(first_byte);
     let bytes = check_bytes(&client.world.scope, bytes.freeze(), blocks.offset, sums).await?;
     let from = (target.part.offset - blocks.offset) as usize;
     let timing = ReadTiming { first_byte, transfer, bytes: blocks.length };
@@ -114,9 +133,4 @@ async fn check_bytes(scope: &Scope, bytes: Bytes, offset: u32, sums: ChunkSums) 
     let cheap = bytes.len() <= BLOCK_BYTES as usize;
     let check = move || if sums.are_blocks_at(offset, &bytes) { Ok(bytes) } else { Err(TransferFailure::WrongBytes) };
     if cheap { check() } else { scope.blocking(check).await.unwrap_or(Err(TransferFailure::Stalled)) }
-}
-
-/// Waits for one step of a transfer. Fails if the step takes longer than `patience`.
-async fn moving<T>(patience: Duration, step: impl Future<Output = Result<T, CallError>>) -> Result<T, TransferFailure> {
-    Ok(timeout(patience, step).await.map_err(|_| TransferFailure::Stalled)??)
 }

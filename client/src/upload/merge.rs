@@ -11,12 +11,12 @@ use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, FileInfo, FileTarget, GroupPage, StatFile};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Makes sure that a file can get another extent.
 pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFuture<'a, Result<(), ClientError>> {
     Box::pin(async move {
-        let (mut failures, mut deadline) = (0, None);
+        let (mut failures, mut failing) = (0, None);
         loop {
             let Some(file) = find(client, name).await?.filter(|file| file.extents >= EXTENTS_MAX) else {
                 return Ok(());
@@ -25,7 +25,8 @@ pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFu
                 // Another client has merged or replaced the file.
                 Ok(_) | Err(ClientError::Replaced { .. }) => {}
                 Err(error) if error.needs_new_upload() => {
-                    if *deadline.get_or_insert(Instant::now() + client.settings.operation_timeout) < Instant::now() {
+                    let failing = failing.get_or_insert_with(|| client.world.scope.stopwatch());
+                    if failing.elapsed() > client.settings.operation_timeout {
                         return Err(error);
                     }
                     failures += 1;

@@ -33,6 +33,8 @@ use tokio::time::Instant;
 
 /// Number of times that a chunk is sent again to a busy storage node before the client asks for other nodes.
 const BUSY_TRIES: u32 = 5;
+/// Number of new placements that a group gets before the upload can fail. On a slow link, one attempt can take minutes.
+const CHANGES_MIN: u32 = 2;
 
 /// What the owner of an [`UploadPlan`] must do next.
 #[derive(Debug, PartialEq, Eq)]
@@ -350,7 +352,7 @@ impl UploadPlan {
         let first = group.failing_since.is_none();
         let since = *group.failing_since.get_or_insert(now);
         let waited = now.saturating_duration_since(since);
-        if waited >= self.patience.group {
+        if waited >= self.patience.group && group.changes >= CHANGES_MIN {
             return Err(ClientError::ChunkUnwritable { chunk: send.request.chunk(), waited, cause: failure });
         }
         if let Some(chunk) = group.pending.get_mut(&index) {

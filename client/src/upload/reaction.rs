@@ -34,6 +34,7 @@ impl Reaction {
                 | Refusal::TokenInvalid => Reaction::Replace { blamed: Vec::new() },
                 _ => Reaction::Replace { blamed: vec![primary] },
             },
+            TransferFailure::Suspended => Reaction::Retry,
             TransferFailure::Conflict => Reaction::Replace { blamed: Vec::new() },
             TransferFailure::Call(_)
             | TransferFailure::Stalled

@@ -25,7 +25,7 @@ use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// How long to wait for a storage node to list the chunks that it holds of one group.
 const LIST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -207,11 +207,11 @@ async fn ask_node(
     let mut lists = Vec::new();
     for request in requests {
         let deadline = Instant::now() + LIST_TIMEOUT;
-        match timeout_at(deadline, client.peers.call(&to, ConnectionClass::Bulk, &request, deadline)).await {
-            Ok(Ok(list)) => lists.push((node.node, request.placement.group, list)),
+        match client.peers.call(&to, ConnectionClass::Bulk, &request, deadline).await {
+            Ok(list) => lists.push((node.node, request.placement.group, list)),
             failed => {
                 tracing::info!(node = %node.node, ?failed, "a storage node did not list its chunks of the upload");
-                if !matches!(&failed, Ok(Err(error)) if error.needs_new_token()) {
+                if !matches!(&failed, Err(error) if error.needs_new_token()) {
                     client.peer_health.record_failure(node.node);
                 }
                 break;

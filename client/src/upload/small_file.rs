@@ -10,6 +10,7 @@ use super::transfer;
 use super::{Reaction, UploadRequest};
 use crate::client::Inner;
 use crate::error::{ClientError, Subject};
+use crate::flow::Admission;
 use dfs_core::id::UploadNonce;
 use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
@@ -45,10 +46,12 @@ pub(super) async fn stage(
         attributes: request.attributes,
         replace: request.replace,
     };
+    // The permit of the leader expires, so the file waits for its turn first.
+    let admission = client.sending.admit(chunk.map_or(0, |chunk| chunk.sums.length)).await;
     let (prepare, began) = (PrepareFile { create: create.clone() }, Instant::now());
     let PreparedFile { replication, placement, permit } = client.leader.ask(&prepare, subject).await?;
     let report = match chunk {
-        Some(chunk) => match send(client, &placement, chunk, patience).await {
+        Some(chunk) => match send(client, &placement, chunk, patience, admission).await {
             Some(report) => Some(report),
             None => return Ok(None),
         },
@@ -64,7 +67,13 @@ pub(super) async fn stage(
 }
 
 /// Sends the only chunk of a file once. Returns `None` if that fails.
-async fn send(client: &Inner, placement: &GroupPlacement, chunk: &Chunk, patience: Duration) -> Option<ChunkReport> {
+async fn send(
+    client: &Inner,
+    placement: &GroupPlacement,
+    chunk: &Chunk,
+    patience: Duration,
+    admission: Option<Admission<'_>>,
+) -> Option<ChunkReport> {
     let (index, length) = (chunk.index, chunk.sums.length);
     let (primary, _) = placement.primary_and_replicas(index)?;
     if client.peer_health.failed().contains(&primary.node) {
@@ -73,7 +82,7 @@ async fn send(client: &Inner, placement: &GroupPlacement, chunk: &Chunk, patienc
     let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
     let request = WriteChunk { placement: placement.clone(), index, length, patience_ms };
     let write = ChunkWrite { primary, request, patience };
-    match transfer::write_chunk(client, &write, chunk).await {
+    match transfer::write_chunk(client, &write, chunk, admission).await {
         Ok(ChunkWritten { checksum, holders, proofs }) => {
             Some(ChunkReport { index, length, checksum, holders, proofs })
         }

@@ -4,7 +4,6 @@
 //! not delay the checks of other nodes. From time to time, one request finds out whether it responds again.
 
 use crate::client::Inner;
-use crate::flow;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{COPY_CHECKS_PER_CLIENT_MAX, PEER_BACKOFF};
 use dfs_core::wire::NodeAddress;
@@ -20,6 +19,8 @@ use tokio::time::{Instant, sleep};
 
 /// Time for which a node that does not respond is not asked again.
 const SKIP_FOR: Duration = Duration::from_secs(30);
+/// The lowest speed at which a working disk is expected to read copies.
+const DISK_BYTES_PER_SECOND_MIN: u32 = 256 * 1024;
 
 /// The storage nodes that a verification asks.
 #[derive(Debug, Default)]
@@ -49,7 +50,7 @@ impl CheckingNodes {
             Arc::new(CheckingNode { permits, given_up: Mutex::default() })
         }));
         let _permit = node.permits.acquire().await.expect("the semaphore is never closed");
-        let (began, mut failures) = (Instant::now(), 0);
+        let (began, mut failures) = (client.world.scope.stopwatch(), 0);
         loop {
             let given_up = *node.given_up.lock();
             if given_up.is_some_and(|given_up| given_up.elapsed() < SKIP_FOR) {
@@ -85,8 +86,9 @@ async fn ask(
     bytes: u32,
 ) -> Result<Vec<CopyState>, CallError> {
     let to = Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
+    let reading = Duration::from_secs((bytes / DISK_BYTES_PER_SECOND_MIN).into());
     let (silence, deadline) =
-        (client.settings.stall_timeout, Instant::now() + client.settings.operation_timeout + flow::longest(bytes));
+        (client.settings.stall_timeout, Instant::now() + client.settings.operation_timeout + reading);
     let mut exchange = client.peers.open_patiently(&to, ConnectionClass::Control, request, silence, deadline).await?;
     exchange.finish().await?;
     let CheckedCopies { states } = exchange.receive_message().await?;

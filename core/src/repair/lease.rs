@@ -1,7 +1,8 @@
 //! The repair orders in progress. They exist only in the leader's memory.
 //!
 //! A *lease* is the time for which an order counts as in progress. An order gets a lease when it is planned, and a new
-//! one when it is sent. The lease ends when the result arrives, after [`ORDER_LEASE_MS`], or when a node that takes
+//! one when it is sent and with each heartbeat that lists its copy as running.
+//! The lease ends when the result arrives, after [`ORDER_LEASE_MS`], or when a node that takes
 //! part dies or restarts.
 //!
 //! A node that failed with a chunk is not used for this chunk for a while. If a copy did not arrive, either node may be
@@ -215,6 +216,17 @@ impl OrderLeases {
             OrderTask::Verify { chunk, .. } => self.verifies.get_mut(&(*chunk, node)).map(|lease| &mut lease.until),
         };
         until.filter(|_| is_wanted).map(|until| *until = now + LEASE).is_some()
+    }
+
+    /// Renews the leases of the copies that `source` is sending, each given with its target. On a slow link, a copy can take
+    /// longer than a lease. A running copy without a lease, such as one that an earlier leader has ordered, is remembered too.
+    pub fn renew(&mut self, source: NodeId, copying: &[(ChunkId, NodeId)], now: Duration) {
+        for copy in copying {
+            match self.copies.get_mut(copy).filter(|lease| lease.source.0 == source) {
+                Some(lease) => lease.until = now + LEASE,
+                None => self.unknown_until = self.unknown_until.max(now + LEASE),
+            }
+        }
     }
 
     /// Returns true if the order still counts as in progress and its result has not arrived yet.

@@ -28,7 +28,7 @@ pub struct WriteChunk {
     pub index: ChunkIndex,
     /// Number of data bytes that follow this message.
     pub length: u32,
-    /// Maximum time without progress of a replica whose copy is required, in milliseconds. After that, the write fails.
+    /// How long a replica may be silent, in milliseconds. If the write needs its copy, the write then fails.
     pub patience_ms: u32,
 }
 

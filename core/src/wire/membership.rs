@@ -69,6 +69,8 @@ pub struct Heartbeat {
     pub slow: Vec<SlowPeer>,
     /// Those of [`HeartbeatReply::probed`] that this node cannot reach.
     pub unreached: Vec<NodeId>,
+    /// The ordered copies that the node is sending, each with its target. At most [`crate::limit::COPIES_AT_ONCE_MAX`].
+    pub copying: Vec<(ChunkId, NodeId)>,
     /// The node has deleted all blobs before this number in the metadata's list of freed content.
     pub deleted_before: u64,
     /// True while the node deletes the blobs that it has received last. It needs no others now.

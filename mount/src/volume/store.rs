@@ -83,7 +83,7 @@ impl Volume {
             drop(writes);
             written = Some(task.await.map_err(errno)??);
         }
-        let mut deadline = None;
+        let mut failing = None;
         for round in 0.. {
             let (mut edit, has_only_written) = self.plan(inode, is_early).await?;
             let staged = match written.take().filter(|_| has_only_written) {
@@ -116,7 +116,7 @@ impl Volume {
                 }
                 Err(error) => return Err(errno(error)),
             }
-            if *deadline.get_or_insert(Instant::now() + self.settings.timeout) < Instant::now() {
+            if failing.get_or_insert_with(|| self.world.scope.stopwatch()).elapsed() > self.settings.timeout {
                 break;
             }
         }

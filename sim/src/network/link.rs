@@ -58,12 +58,12 @@ impl Link {
         Link { delay: Duration::from_millis(30), bandwidth: 2_000_000, ..Link::default() }
     }
 
-    /// Returns a link with this many Mbit/s and a round trip of 100 ms. Its queue holds 1000 packets, as that of a
+    /// Returns a link with this many kbit/s and a round trip of 100 ms. Its queue holds 1000 packets, as that of a
     /// network device on Linux: that is more than a second.
-    pub fn narrow(megabits: u64) -> Link {
+    pub fn narrow(kilobits: u64) -> Link {
         Link {
             delay: Duration::from_millis(50),
-            bandwidth: megabits * 125_000,
+            bandwidth: kilobits * 125,
             queue_bytes: 1000 * 1500,
             ..Link::default()
         }

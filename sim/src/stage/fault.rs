@@ -23,9 +23,9 @@ impl Stage<'_> {
         self.change(kind.name(), nodes, async |cluster, node| cluster.inject(Fault::new(kind, node)).await).await
     }
 
-    /// Gives each of these nodes a link with this many Mbit/s, until all faults are undone.
-    pub async fn narrow_link(&self, nodes: Nodes, megabits: u64) -> Nodes {
-        self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, megabits)).await
+    /// Gives each of these nodes a link with this many kbit/s, until all faults are undone.
+    pub async fn narrow_link(&self, nodes: Nodes, kilobits: u64) -> Nodes {
+        self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, kilobits)).await
     }
 
     /// Lets these nodes run only for a tenth of each `period`, until all faults are undone.

@@ -18,7 +18,7 @@ pub(super) fn all() -> Vec<Story> {
             .shows("An upload waits for storage nodes that have slow links (22).")
             .large_chunks(),
         story("narrow-repair", 3, 4, narrow_repair)
-            .shows("Repair over 1 Mbit/s finishes the copies that it begins (40).")
+            .shows("Repair finishes copies that take minutes on a slow link (23).")
             .large_chunks(),
         story("starved-node", 3, 4, starved_node)
             .shows("A storage node with a tenth of a CPU stays in use (22).")
@@ -32,7 +32,7 @@ pub(super) fn all() -> Vec<Story> {
 }
 
 async fn narrow_uploads(stage: &Stage<'_>) {
-    stage.narrow_link(User(1), 1).await;
+    stage.narrow_link(User(1), 1_000).await;
     // These bytes need 88 s on the link.
     let uploads = [stage.upload_many("up/small", 6, mib(1)).spawn(), stage.upload("up/large", mib(4)).spawn()];
     for _ in 0..4 {
@@ -48,7 +48,7 @@ async fn narrow_uploads(stage: &Stage<'_>) {
 async fn narrow_downloads(stage: &Stage<'_>) {
     stage.upload("a", mib(5)).await;
     stage.expect_copies("a", 3).await;
-    stage.narrow_link(User(1), 1).await;
+    stage.narrow_link(User(1), 1_000).await;
     // One copy of the file needs 44 s on the link.
     stage.read("a").within(seconds(55)).await;
     stage.read_flood("a", 2).within(seconds(110)).await;
@@ -60,7 +60,7 @@ async fn narrow_small_files(stage: &Stage<'_>) {
     for name in &names {
         stage.upload(name, 0).await;
     }
-    stage.narrow_link(User(1), 1).await;
+    stage.narrow_link(User(1), 1_000).await;
     stage.within(seconds(5)).expect_listed("long/", &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     stage.upload_flood("small", 32, kib(60)).within(seconds(25)).await;
     stage.expect_settled("small", 0).await;
@@ -68,19 +68,20 @@ async fn narrow_small_files(stage: &Stage<'_>) {
 }
 
 async fn narrow_replication(stage: &Stage<'_>) {
-    stage.narrow_link(AllStorage, 1).await;
+    stage.narrow_link(AllStorage, 1_000).await;
     stage.upload("up/a", mib(4)).within(seconds(60)).await;
     stage.expect_settled("up", 0).await;
 }
 
 async fn narrow_repair(stage: &Stage<'_>) {
-    stage.upload("a", mib(12)).await;
+    // A chunk takes as long here as one of the default size takes at 1 Mbit/s.
+    stage.upload("a", mib(4)).await;
     stage.expect_copies("a", 3).await;
-    stage.narrow_link(NonHolder("a"), 1).await;
+    stage.narrow_link(NonHolder("a"), 250).await;
     let dead = stage.inject(Crash, Holder("a", 0, 0)).await;
-    // The node is dead after 30 s, and the copies need 106 s on the link.
-    stage.wait(seconds(140)).await;
-    stage.within(seconds(20)).expect_repaired("a", 3, dead).await;
+    // The node is dead after 30 s, and the copies need 140 s on the link.
+    stage.wait(seconds(170)).await;
+    stage.within(seconds(30)).expect_repaired("a", 3, dead).await;
 }
 
 async fn starved_node(stage: &Stage<'_>) {

@@ -11,12 +11,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 impl TestCluster {
-    /// Gives a node or a user a link with this many Mbit/s.
+    /// Gives a node or a user a link with this many kbit/s.
     ///
     /// # Errors
     /// The node or user does not exist.
-    pub fn narrow_link(&self, node: NodeName, megabits: u64) -> Verdict {
-        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::narrow(megabits)));
+    pub fn narrow_link(&self, node: NodeName, kilobits: u64) -> Verdict {
+        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::narrow(kilobits)));
         Ok(())
     }
 
@@ -33,8 +33,8 @@ impl TestCluster {
     pub(super) fn slow_down(&mut self, Fault { kind, node, .. }: Fault) -> Verdict {
         match kind {
             FaultKind::NarrowLink => {
-                let megabits = if self.random.chance(500_000) { 1 } else { self.random.within(2..=10) };
-                self.narrow_link(node, megabits)?;
+                let kilobits = if self.random.chance(500_000) { 1_000 } else { self.random.within(1_000..=10_000) };
+                self.narrow_link(node, kilobits)?;
             }
             FaultKind::Starved => {
                 let period = Duration::from_millis(self.random.within(100..=500));

@@ -4,6 +4,7 @@
 //! chooses the idle timeout: the other side does not know the connection's class yet, and QUIC uses the shorter timeout
 //! of the two sides.
 
+use super::congestion::ShortQueues;
 use super::{BindError, EndpointSettings};
 use crate::identity::Identity;
 use crate::peers::ConnectionClass;
@@ -11,7 +12,6 @@ use crate::tls::{self, ResetKey, TlsClock};
 use crate::world::{Entropy, World};
 use dfs_core::id::Role;
 use dfs_core::limit::{BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS, STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS};
-use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, NoneTokenStore,
@@ -70,7 +70,7 @@ impl QuicConfigs {
         tokens.sent(0);
         let mut server = ServerConfig::with_crypto(Arc::new(crypto));
         server
-            .transport_config(Arc::new(transport(settings, BULK_IDLE_MS, None, NEW_STREAMS_MAX)))
+            .transport_config(Arc::new(transport(world, settings, BULK_IDLE_MS, None, NEW_STREAMS_MAX)))
             .validation_token_config(tokens)
             .time_source(Arc::new(TlsClock(clock.clone())))
             .max_incoming(settings.handshakes_max)
@@ -84,7 +84,7 @@ impl QuicConfigs {
             let mut config = ClientConfig::new(crypto.clone());
             config.token_store(Arc::new(NoneTokenStore));
             // Only the side that opened a connection may open streams on it.
-            config.transport_config(Arc::new(transport(settings, idle_ms, Some(keep_alive_ms), 0)));
+            config.transport_config(Arc::new(transport(world, settings, idle_ms, Some(keep_alive_ms), 0)));
             config
         };
         let control = match identity.peer().role {
@@ -114,6 +114,7 @@ pub(super) fn streams_max(class: ConnectionClass) -> VarInt {
 }
 
 fn transport(
+    world: &World,
     settings: &EndpointSettings,
     idle_ms: u64,
     keep_alive_ms: Option<u64>,
@@ -133,7 +134,7 @@ fn transport(
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(keep_alive_ms.map(Duration::from_millis))
         .initial_rtt(INITIAL_RTT)
-        .congestion_controller_factory(Arc::new(CubicConfig::default()))
+        .congestion_controller_factory(Arc::new(ShortQueues(world.scope.clone())))
         .mtu_discovery_config(Some(discovery))
         .allow_spin(false);
     config

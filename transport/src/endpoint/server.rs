@@ -8,23 +8,24 @@ use super::Shared;
 use super::config::streams_max;
 use super::counters::Rejection;
 use super::inbound::{Dispatch, InboundRequest};
+use crate::connection::PeerConnection;
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
 use crate::identity::PeerIdentity;
 use crate::lock::Mutex;
-use crate::peers::{UnreachableReason, identify, receive_hello};
+use crate::peers::{HELLO_WAIT, UnreachableReason, identify, receive_hello};
 use crate::share::ClientShares;
-use dfs_core::limit::{HELLO_MS, MESSAGE_BYTES_MAX};
+use dfs_core::limit::MESSAGE_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
-use quinn::{Connection, ConnectionError, Incoming};
+use quinn::{ConnectionError, Incoming};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// How long to wait for the header of a request after its stream was opened.
 const HEADER_WAIT: Duration = Duration::from_secs(5);
@@ -99,8 +100,9 @@ async fn serve_connection(
     handshake: OwnedSemaphorePermit,
 ) {
     let address = incoming.remote_address();
-    let deadline = Instant::now() + Duration::from_millis(HELLO_MS);
-    let accepted = timeout_at(deadline, async { incoming.accept()?.await }).await;
+    let scope = shared.world.scope.clone();
+    let stopwatch = scope.stopwatch();
+    let accepted = scope.timeout(HELLO_WAIT, async { incoming.accept()?.await }).await;
     let connection = match accepted.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(connection) => connection,
         Err(error) => {
@@ -108,7 +110,9 @@ async fn serve_connection(
             return log_end(address, None, &UnreachableReason::from(&error));
         }
     };
-    let greeting = timeout_at(deadline, greet(&shared, &connection, deadline)).await;
+    let opened = PeerConnection::new(connection.clone(), scope.clone());
+    let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &opened)).await;
+    drop(stopwatch);
     let (peer, hello) = match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
         Ok(greeted) => greeted,
         Err(reason) => {
@@ -130,12 +134,12 @@ async fn serve_connection(
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();
-    let scope = shared.world.scope.clone();
     let session = Arc::new(Session { shared, limits, dispatch, peer, address, hello });
     let end = loop {
         match connection.accept_bi().await {
-            Ok((send, receive)) => {
-                let exchange = Exchange::new(send, receive, Instant::now() + HEADER_WAIT, MESSAGE_BYTES_MAX);
+            Ok(streams) => {
+                let exchange =
+                    Exchange::new(&opened, streams, (Instant::now() + HEADER_WAIT).into(), MESSAGE_BYTES_MAX);
                 scope.spawn(serve_stream(session.clone(), exchange));
             }
             Err(error) => break error,
@@ -145,15 +149,12 @@ async fn serve_connection(
 }
 
 /// Checks the peer's certificate and hello (the first message), and replies with the local hello.
-async fn greet(
-    shared: &Shared,
-    connection: &Connection,
-    deadline: Instant,
-) -> Result<(PeerIdentity, Hello), UnreachableReason> {
+async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerIdentity, Hello), UnreachableReason> {
+    let connection = opened.quic();
     let peer = identify(shared, connection)?;
     let lost = || UnreachableReason::of_lost(connection);
-    let (send, receive) = connection.accept_bi().await.map_err(|_| lost())?;
-    let mut exchange = Exchange::new(send, receive, deadline, HELLO_BYTES_MAX);
+    let streams = connection.accept_bi().await.map_err(|_| lost())?;
+    let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
     let theirs = receive_hello(&mut exchange, connection).await?;
     let ours = shared.hello(theirs.class);
     shared.check_hello(&theirs, &ours, &peer).map_err(UnreachableReason::Hello)?;

@@ -223,7 +223,7 @@ async fn packets_grow_to_the_mtu_of_the_path() {
         exchange.reply(&Echo(vec![])).await.unwrap();
     });
     let client = fixture.endpoint(Role::Client, "alice");
-    let connection = client.peers().connection(&storage(1, &server), ConnectionClass::Bulk, within(5)).await.unwrap();
+    let connection = client.peers().connection(&storage(1, &server), ConnectionClass::Bulk).await.unwrap();
     let mut exchange =
         client.peers().open(&storage(1, &server), ConnectionClass::Bulk, &Echo(vec![]), within(60)).await.unwrap();
     let part = Bytes::from(vec![0; 1 << 20]);

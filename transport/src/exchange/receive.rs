@@ -5,7 +5,8 @@
 
 use super::CallError;
 use super::outcome::Traffic;
-use super::timer::DeadlineTimer;
+use super::timer::{WaitLimits, WaitTimer};
+use crate::connection::PeerConnection;
 use crate::frame::{FRAME_HEADER_BYTES, FrameHeader, FrameKind};
 use bytes::{Buf, Bytes, BytesMut};
 use dfs_core::refusal::Refusal;
@@ -15,7 +16,6 @@ use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of buffers to take from QUIC in one read.
@@ -29,10 +29,9 @@ const MESSAGE_BYTES_AHEAD: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct ReceiveHalf {
     stream: quinn::RecvStream,
-    timer: DeadlineTimer,
-    /// If set to `(silence, last)`, each keep-alive moves the deadline to `silence` after its arrival, but not beyond
-    /// `last`.
-    extension: Option<(Duration, Instant)>,
+    pub(super) timer: WaitTimer,
+    /// Another connection that makes progress whenever the peer reports progress on this stream.
+    dependent: Option<PeerConnection>,
     pub(super) message_max: usize,
     /// Data that was read from the stream but not yet returned to the caller.
     buffers: VecDeque<Bytes>,
@@ -49,14 +48,14 @@ pub struct ReceiveHalf {
 impl ReceiveHalf {
     pub(super) fn new(
         stream: quinn::RecvStream,
-        deadline: Instant,
+        timer: WaitTimer,
         message_max: usize,
         traffic: Arc<Traffic>,
     ) -> ReceiveHalf {
         ReceiveHalf {
             stream,
-            timer: DeadlineTimer::new(deadline),
-            extension: None,
+            timer,
+            dependent: None,
             message_max,
             buffers: VecDeque::new(),
             buffered_bytes: 0,
@@ -89,7 +88,7 @@ impl ReceiveHalf {
                     return wire::decode(&bytes).map(Some).map_err(|_| CallError::Broken);
                 }
                 Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
-                Some((FrameKind::KeepAlive, _)) => {}
+                Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => {}
             }
         }
     }
@@ -125,23 +124,24 @@ impl ReceiveHalf {
         let left = usize::try_from(self.payload_left).unwrap_or(usize::MAX);
         let payload = self.take_at_most(max.min(left));
         self.payload_left -= payload.len() as u64;
+        self.timer.connection.record_progress();
         Ok(Some(payload))
     }
 
     /// Sets the deadline for all further receiving on this stream.
     pub fn set_deadline(&mut self, deadline: Instant) {
-        self.timer.set_deadline(deadline);
+        self.timer.set_limits(WaitLimits::from(deadline));
     }
 
-    /// Makes each keep-alive of the peer extend the deadline: to `silence` after the keep-alive, but not beyond `last`.
-    pub(crate) fn extend_by_keep_alives(&mut self, silence: Duration, last: Instant) {
-        self.extension = Some((silence, last));
-    }
-
-    /// Returns the time after which receiving fails with [`CallError::TimedOut`].
+    /// Returns the connection that the stream belongs to.
     #[must_use]
-    pub fn deadline(&self) -> Instant {
-        self.timer.deadline()
+    pub fn connection(&self) -> &PeerConnection {
+        &self.timer.connection
+    }
+
+    /// Counts the progress that the peer reports on this stream as progress of `dependent` too.
+    pub fn share_progress_with(&mut self, dependent: PeerConnection) {
+        self.dependent = Some(dependent);
     }
 
     /// Receives the next message with its kind, or returns `None` at the end of the stream.
@@ -157,13 +157,15 @@ impl ReceiveHalf {
                 if header.length as usize > self.message_max {
                     return Err(CallError::Broken);
                 }
+                self.timer.allow_for(header.length as usize);
                 *self.pending.insert(header)
             }
         };
         let bytes = self.receive_bytes(header.length as usize).await?;
         self.pending = None;
-        if let (FrameKind::KeepAlive, Some((silence, last))) = (header.kind, self.extension) {
-            self.set_deadline(last.min(Instant::now() + silence));
+        if header.kind == FrameKind::Progress {
+            self.timer.connection.record_progress();
+            self.dependent.iter().for_each(PeerConnection::record_progress);
         }
         Ok(Some((header.kind, bytes)))
     }

@@ -1,9 +1,10 @@
 //! Sends the messages and payload of one request's stream.
 
 use super::outcome::{ExchangeOutcome, Probe, Traffic};
-use super::timer::{DeadlineTimer, Expired};
+use super::timer::{WaitLimits, WaitTimer};
 use super::{CallError, REFUSAL_WAIT};
 use crate::frame::{self, FrameHeader, FrameKind};
+use crate::world::Expired;
 use bytes::{Buf, Bytes};
 use dfs_core::limit::STILL_WORKING_INTERVAL_MS;
 use dfs_core::refusal::Refusal;
@@ -25,7 +26,9 @@ const RESET: VarInt = VarInt::from_u32(1);
 #[derive(Debug)]
 pub struct SendHalf {
     stream: quinn::SendStream,
-    timer: DeadlineTimer,
+    pub(super) timer: WaitTimer,
+    /// The progress of the connection that the peer has learned of.
+    reported: u64,
     pub(super) message_max: usize,
     /// True during a write, and after a cancelled or failed write. The stream may then end within a message, so nothing
     /// more can be sent.
@@ -42,13 +45,14 @@ pub struct SendHalf {
 impl SendHalf {
     pub(super) fn new(
         stream: quinn::SendStream,
-        deadline: Instant,
+        timer: WaitTimer,
         message_max: usize,
         traffic: Arc<Traffic>,
     ) -> SendHalf {
         SendHalf {
             stream,
-            timer: DeadlineTimer::new(deadline),
+            reported: timer.connection.progress(),
+            timer,
             message_max,
             torn: false,
             unsent: Bytes::new(),
@@ -65,7 +69,13 @@ impl SendHalf {
     /// [`CallError::Refused`] if the message is too large. [`CallError::Broken`] if the stream failed or the peer
     /// refused the request. The receiving half then returns the peer's refusal.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
-        self.send_payload(frame::encode_frame(FrameKind::Message, message, self.message_max)?).await
+        self.send_encoded(frame::encode_frame(FrameKind::Message, message, self.message_max)?).await
+    }
+
+    /// Sends a request or a message with its header.
+    pub(crate) async fn send_encoded(&mut self, message: Bytes) -> Result<(), CallError> {
+        self.timer.allow_for(message.len());
+        self.send_payload(message).await
     }
 
     /// Sends raw bytes without a header. The peer must know their number from an earlier message.
@@ -80,8 +90,18 @@ impl SendHalf {
         self.torn = true;
         self.send_unsent().await?;
         let length = payload.len() as u64;
-        let written = self.timer.bound(self.stream.write_chunk(payload)).await;
-        self.check(written)?;
+        let mut rest = [payload];
+        loop {
+            let written = self.timer.bound(self.stream.write_chunks(&mut rest)).await;
+            let is_complete = self.check(written)?.chunks > 0;
+            // An empty send buffer takes bytes even if the peer takes none.
+            if self.timer.has_waited {
+                self.timer.connection.record_progress();
+            }
+            if is_complete || length == 0 {
+                break;
+            }
+        }
         self.torn = false;
         self.traffic.sent.fetch_add(length, Ordering::Relaxed);
         Ok(())
@@ -137,10 +157,17 @@ impl SendHalf {
     }
 
     async fn repeat(&mut self, kind: FrameKind, content: &[u8]) -> Result<Infallible, CallError> {
+        let interval = Duration::from_millis(STILL_WORKING_INTERVAL_MS);
         while !self.torn {
             self.send_unsent().await?;
-            sleep(Duration::from_millis(STILL_WORKING_INTERVAL_MS)).await;
-            self.unsent = frame_of(kind, content)?;
+            let stopwatch = self.timer.connection.scope().stopwatch();
+            sleep(interval).await;
+            let progress = self.timer.connection.progress();
+            // A process that waits for a CPU is slow, not stuck.
+            let has_advanced =
+                std::mem::replace(&mut self.reported, progress) != progress || stopwatch.standstill() >= interval / 2;
+            let report = if has_advanced { frame_of(FrameKind::Progress, &[])? } else { Bytes::new() };
+            self.unsent = [report, frame_of(kind, content)?].concat().into();
         }
         Err(CallError::Broken)
     }
@@ -152,7 +179,9 @@ impl SendHalf {
     pub async fn refuse(mut self, refusal: Refusal) -> Result<(), CallError> {
         self.probe.set_refused(&refusal);
         // A passed deadline may be the reason for the refusal, so sending gets extra time.
-        self.timer.set_deadline(self.timer.deadline().max(Instant::now() + REFUSAL_WAIT));
+        let limits = self.timer.limits();
+        let deadline = limits.deadline.map(|deadline| deadline.max(Instant::now() + REFUSAL_WAIT));
+        self.timer.set_limits(WaitLimits { deadline, ..limits });
         self.send_payload(frame::encode_frame(FrameKind::Refusal, &refusal, self.message_max)?).await?;
         self.finish()
     }
@@ -171,6 +200,14 @@ impl SendHalf {
         Ok(())
     }
 
+    /// Waits until the peer has received everything, after [`SendHalf::finish`]. If the peer stops reading first, discards the
+    /// rest, which QUIC would otherwise still send.
+    pub async fn discard_if_unwanted(mut self) {
+        if let Ok(Ok(Some(_))) = self.timer.bound(self.stream.stopped()).await {
+            let _ = self.stream.reset(RESET);
+        }
+    }
+
     /// Returns a [`Probe`], which reports how sending ended. The probe also works after this half was dropped.
     #[must_use]
     pub fn probe(&self) -> Probe {
@@ -179,7 +216,7 @@ impl SendHalf {
 
     /// Sets the deadline for all further sending on this stream.
     pub fn set_deadline(&mut self, deadline: Instant) {
-        self.timer.set_deadline(deadline);
+        self.timer.set_limits(WaitLimits::from(deadline));
     }
 
     pub(super) fn set_priority(&mut self, priority: i32) {

@@ -280,7 +280,7 @@ async fn every_wait_ends_at_the_deadline() {
 async fn the_server_receives_the_deadline() {
     let fixture = Fixture::new();
     let (peers, to) = pair(&fixture, |_, exchange| async move {
-        let left = exchange.deadline().saturating_duration_since(Instant::now());
+        let left = exchange.deadline().unwrap().saturating_duration_since(Instant::now());
         let left = u64::try_from(left.as_millis()).unwrap();
         exchange.reply(&Echo(left.to_le_bytes().to_vec())).await.unwrap();
     });

@@ -1,51 +1,122 @@
-//! One deadline for all waits on one direction of a stream.
+//! The limits for all waits on one direction of a stream. They are measured in running time.
 
+use crate::connection::{CHECKS_PER_LIMIT, PeerConnection, Unchanged};
+use crate::world::{Expired, Stopwatch};
+use dfs_core::limit::LINK_BYTES_PER_SECOND_MIN;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::task::Poll;
-use tokio::time::{Instant, Sleep, sleep_until};
+use std::task::{Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep};
 
-/// The error of a wait that reached its deadline.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Expired;
-
-/// Applies one deadline to many waits. The timer registers with tokio's clock once instead of once per wait, because a
-/// transfer waits every few packets.
-#[derive(Debug)]
-pub(super) struct DeadlineTimer {
-    deadline: Instant,
-    sleep: Option<Pin<Box<Sleep>>>,
+/// The limits of a transfer. It has no deadline: it may take any time while bytes move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransferLimits {
+    /// How long a wait may last while no packet arrives from the peer.
+    pub silence: Duration,
+    /// How long a wait may last while no transfer on the connection makes progress.
+    pub stall: Duration,
 }
 
-impl DeadlineTimer {
-    pub(super) fn new(deadline: Instant) -> DeadlineTimer {
-        DeadlineTimer { deadline, sleep: None }
+/// When the waits of an exchange fail. At least one limit is set.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitLimits {
+    pub(crate) deadline: Option<Instant>,
+    pub(crate) silence: Option<Duration>,
+    pub(crate) stall: Option<Duration>,
+}
+
+impl From<Instant> for WaitLimits {
+    fn from(deadline: Instant) -> WaitLimits {
+        WaitLimits { deadline: Some(deadline), silence: None, stall: None }
+    }
+}
+
+impl From<TransferLimits> for WaitLimits {
+    fn from(TransferLimits { silence, stall }: TransferLimits) -> WaitLimits {
+        WaitLimits { deadline: None, silence: Some(silence), stall: Some(stall) }
+    }
+}
+
+/// Applies limits to many waits. The timer registers with tokio's clock once per check instead of once per wait, because a
+/// transfer waits every few packets.
+#[derive(Debug)]
+pub(super) struct WaitTimer {
+    pub(super) connection: PeerConnection,
+    limits: WaitLimits,
+    /// Started when the limits were set.
+    stopwatch: Stopwatch,
+    next_check: Option<Pin<Box<Sleep>>>,
+    /// True if the last call of [`WaitTimer::bound`] had to wait.
+    pub(super) has_waited: bool,
+}
+
+impl WaitTimer {
+    pub(super) fn new(connection: PeerConnection, limits: WaitLimits) -> WaitTimer {
+        WaitTimer { stopwatch: connection.scope().stopwatch(), connection, limits, next_check: None, has_waited: false }
     }
 
-    pub(super) fn deadline(&self) -> Instant {
-        self.deadline
+    /// Returns the limits. The deadline is later by the time for which this process has stood still.
+    pub(super) fn limits(&self) -> WaitLimits {
+        let deadline = self.limits.deadline.map(|deadline| deadline + self.stopwatch.standstill());
+        WaitLimits { deadline, ..self.limits }
     }
 
-    pub(super) fn set_deadline(&mut self, deadline: Instant) {
-        if deadline != self.deadline {
-            self.deadline = deadline;
-            if let Some(sleep) = &mut self.sleep {
-                sleep.as_mut().reset(deadline);
-            }
+    pub(super) fn set_limits(&mut self, limits: WaitLimits) {
+        (self.limits, self.stopwatch) = (limits, self.connection.scope().stopwatch());
+        let time = self.until_check();
+        if let Some(next_check) = &mut self.next_check {
+            next_check.as_mut().reset(Instant::now() + time);
         }
     }
 
-    /// Waits for `future`. Fails with [`Expired`] once the deadline passes.
+    /// Moves the deadline by the whole seconds that a message of this length needs on the slowest link.
+    pub(super) fn allow_for(&mut self, bytes: usize) {
+        if let Some(deadline) = &mut self.limits.deadline {
+            *deadline += Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64);
+        }
+    }
+
+    /// Waits for `future`. Fails with [`Expired`] once a limit is reached.
     pub(super) async fn bound<F: Future>(&mut self, future: F) -> Result<F::Output, Expired> {
         let mut future = pin!(future);
+        let (mut packets, mut progress) = (Unchanged::default(), Unchanged::default());
+        self.has_waited = false;
         poll_fn(|cx| {
             if let Poll::Ready(output) = future.as_mut().poll(cx) {
                 return Poll::Ready(Ok(output));
             }
-            let deadline = self.deadline;
-            let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
-            sleep.as_mut().poll(cx).map(|()| Err(Expired))
+            self.has_waited = true;
+            loop {
+                if let Some(next_check) = &mut self.next_check {
+                    ready!(next_check.as_mut().poll(cx));
+                    if self.is_over(&mut packets, &mut progress) {
+                        return Poll::Ready(Err(Expired));
+                    }
+                }
+                self.next_check = Some(Box::pin(sleep(self.until_check())));
+            }
         })
         .await
+    }
+
+    fn is_over(&self, packets: &mut Unchanged, progress: &mut Unchanged) -> bool {
+        let (WaitLimits { deadline, silence, stall }, connection) = (self.limits, &self.connection);
+        // A plain deadline is exact.
+        let allowance = silence.map_or(Duration::ZERO, |_| connection.allowance());
+        deadline.is_some_and(|deadline| self.stopwatch.now() >= deadline + allowance)
+            || silence.is_some_and(|limit| packets.observe(connection.packets(), &self.stopwatch) >= limit + allowance)
+            || stall.is_some_and(|limit| progress.observe(connection.progress(), &self.stopwatch) >= limit + allowance)
+    }
+
+    /// Returns the time until the limits have to be checked again.
+    fn until_check(&self) -> Duration {
+        let WaitLimits { deadline, silence, stall } = self.limits;
+        match silence.into_iter().chain(stall).min() {
+            Some(limit) => (limit / CHECKS_PER_LIMIT).max(Duration::from_millis(1)),
+            None => {
+                deadline.map_or(Duration::ZERO, |deadline| deadline.saturating_duration_since(self.stopwatch.now()))
+            }
+        }
     }
 }

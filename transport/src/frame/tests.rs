@@ -24,7 +24,7 @@ fn unknown_headers_are_refused() {
         bad[index] ^= 1;
         assert_eq!(RequestHeader::decode(bad), Err(Refusal::Malformed), "byte {index}");
     }
-    assert_eq!(FrameHeader::decode([4, 0, 0, 0, 0]), Err(Refusal::Malformed));
+    assert_eq!(FrameHeader::decode([5, 0, 0, 0, 0]), Err(Refusal::Malformed));
 }
 
 #[test]

@@ -3,16 +3,22 @@
 
 use super::unreachable::{CertificateFault, PeerKind, UnreachableReason};
 use super::{ConnectionClass, Destination};
+use crate::connection::PeerConnection;
 use crate::endpoint::Shared;
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{FrameKind, HELLO_BYTES_MAX};
 use crate::hello::Hello;
 use crate::identity::PeerIdentity;
 use crate::tls::SERVER_NAME;
+use dfs_core::limit::HELLO_MS;
 use dfs_core::refusal::Refusal;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// The time for the handshake and the hellos.
+pub(crate) const HELLO_WAIT: Duration = Duration::from_millis(HELLO_MS);
 
 /// Opens a connection and exchanges hellos (the first messages) with the peer. The TLS handshake alone is not enough:
 /// the peer checks the local certificate only afterwards.
@@ -20,25 +26,26 @@ pub(super) async fn connect(
     shared: &Shared,
     to: &Destination,
     class: ConnectionClass,
-    deadline: Instant,
-) -> Result<Connection, UnreachableReason> {
+) -> Result<PeerConnection, UnreachableReason> {
+    let scope = &shared.world.scope;
     let attempt = async {
         let connecting = shared.quinn.connect_with(shared.configs.client(class), to.address, SERVER_NAME)?;
         let connection = connecting.await.map_err(|error| UnreachableReason::from(&error))?;
-        let introduced = introduce(shared, &connection, to, class, deadline).await;
-        introduced.inspect_err(|reason| reason.close(&connection)).map(|()| connection)
+        let connection = PeerConnection::new(connection, scope.clone());
+        let introduced = introduce(shared, &connection, to, class).await;
+        introduced.inspect_err(|reason| reason.close(connection.quic())).map(|()| connection)
     };
-    tokio::time::timeout_at(deadline, attempt).await.unwrap_or(Err(UnreachableReason::Silent))
+    scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent))
 }
 
 /// Checks the peer's certificate, and exchanges hellos (the first messages on a connection).
 async fn introduce(
     shared: &Shared,
-    connection: &Connection,
+    opened: &PeerConnection,
     to: &Destination,
     class: ConnectionClass,
-    deadline: Instant,
 ) -> Result<(), UnreachableReason> {
+    let connection = opened.quic();
     let peer = identify(shared, connection)?;
     if peer.role != to.role || (to.node.is_some() && peer.node() != to.node) {
         let found = PeerKind { role: peer.role, node: peer.node() };
@@ -56,8 +63,8 @@ async fn introduce(
         reason
     };
     let ours = shared.hello(class);
-    let (send, receive) = connection.open_bi().await.map_err(|_| UnreachableReason::of_lost(connection))?;
-    let mut exchange = Exchange::new(send, receive, deadline, HELLO_BYTES_MAX);
+    let streams = connection.open_bi().await.map_err(|_| UnreachableReason::of_lost(connection))?;
+    let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
     exchange.send_message(&ours).await.map_err(lost)?;
     let theirs = receive_hello(&mut exchange, connection).await.inspect_err(learn)?;
     shared.check_hello(&theirs, &ours, &peer).map_err(UnreachableReason::Hello)?;

@@ -10,11 +10,11 @@
 use super::connect::connect;
 use super::unreachable::UnreachableReason;
 use super::{ConnectionClass, Destination};
+use crate::connection::PeerConnection;
 use crate::endpoint::Shared;
 use crate::lock::Mutex;
 use crate::world::OwnedTask;
-use dfs_core::limit::{CONNECTION_UNUSED_MS, HELLO_MS, PEER_BACKOFF};
-use quinn::Connection;
+use dfs_core::limit::{CONNECTION_UNUSED_MS, PEER_BACKOFF};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,14 +24,14 @@ use tokio::time::{Instant, sleep_until};
 /// How long a connection is kept after its last use.
 const UNUSED_MAX: Duration = Duration::from_millis(CONNECTION_UNUSED_MS);
 
-type ConnectOutcome = Result<Arc<Connection>, UnreachableReason>;
+type ConnectOutcome = Result<PeerConnection, UnreachableReason>;
 
 #[derive(Debug)]
 enum SlotState {
     Idle,
     Connecting(watch::Receiver<Option<ConnectOutcome>>),
     Connected {
-        connection: Arc<Connection>,
+        connection: PeerConnection,
         used: Instant,
         #[allow(dead_code, reason = "held: it ends with the state")]
         dropping_unused: OwnedTask<()>,
@@ -61,23 +61,20 @@ impl ConnectionSlot {
     /// Returns the round-trip time of the connection, or `None` if there is no connection.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         match &self.state.lock().0 {
-            SlotState::Connected { connection, .. } => Some(connection.rtt()),
+            SlotState::Connected { connection, .. } => Some(connection.quic().rtt()),
             _ => None,
         }
     }
 
-    /// Returns the connection to the peer, and opens it first if needed.
-    pub(super) async fn connection(self: &Arc<Self>, shared: &Arc<Shared>, deadline: Instant) -> ConnectOutcome {
+    /// Returns the connection to the peer, and opens it first if needed. That ends in bounded time.
+    pub(super) async fn connection(self: &Arc<Self>, shared: &Arc<Shared>) -> ConnectOutcome {
         let mut connecting = match self.current(shared) {
             Ok(outcome) => return outcome,
             Err(connecting) => connecting,
         };
-        match tokio::time::timeout_at(deadline, connecting.wait_for(Option::is_some)).await {
-            Err(_) => Err(UnreachableReason::Silent),
-            // The connecting task ended without an outcome: the node is being killed.
-            Ok(Err(_)) => Err(UnreachableReason::LocallyStopping),
-            Ok(Ok(outcome)) => outcome.clone().unwrap_or(Err(UnreachableReason::LocallyStopping)),
-        }
+        // The connecting task ends without an outcome only if the node is being killed.
+        let outcome = connecting.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        outcome.unwrap_or(Err(UnreachableReason::LocallyStopping))
     }
 
     /// Returns the open connection, or the last failure if it is too early for another attempt. Otherwise returns the
@@ -88,7 +85,7 @@ impl ConnectionSlot {
     ) -> Result<ConnectOutcome, watch::Receiver<Option<ConnectOutcome>>> {
         let (state, _) = &mut *self.state.lock();
         match state {
-            SlotState::Connected { connection, used, .. } if connection.close_reason().is_none() => {
+            SlotState::Connected { connection, used, .. } if connection.quic().close_reason().is_none() => {
                 *used = Instant::now();
                 return Ok(Ok(connection.clone()));
             }
@@ -103,9 +100,9 @@ impl ConnectionSlot {
     }
 
     /// Drops the connection `lost`, unless a new connection has already replaced it.
-    pub(super) fn forget(&self, lost: &Arc<Connection>) {
+    pub(super) fn forget(&self, lost: &PeerConnection) {
         let (state, _) = &mut *self.state.lock();
-        if matches!(state, SlotState::Connected { connection, .. } if Arc::ptr_eq(connection, lost)) {
+        if matches!(state, SlotState::Connected { connection, .. } if connection.is_same(lost)) {
             *state = SlotState::Idle;
         }
     }
@@ -152,8 +149,7 @@ impl ConnectionSlot {
 
 /// Connects to the peer of `slot`, and reports the outcome to all waiting callers.
 async fn open(slot: Arc<ConnectionSlot>, shared: Arc<Shared>, sender: watch::Sender<Option<ConnectOutcome>>) {
-    let deadline = Instant::now() + Duration::from_millis(HELLO_MS);
-    let outcome = connect(&shared, &slot.to, slot.class, deadline).await.map(Arc::new);
+    let outcome = connect(&shared, &slot.to, slot.class).await;
     slot.settle(&shared, &outcome);
     sender.send_replace(Some(outcome));
 }

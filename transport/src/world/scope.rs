@@ -4,6 +4,7 @@
 //! static function, such as the Raft library, need this.
 
 use super::lane::{Delivery, Job, Lane};
+use super::running_time::Standstills;
 use crate::lock::Mutex;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -51,6 +52,7 @@ struct Inner {
     /// `tasks` is locked.
     paused: AtomicBool,
     tasks: Mutex<Tasks>,
+    standstills: Arc<Standstills>,
 }
 
 #[derive(Default)]
@@ -65,7 +67,12 @@ struct Tasks {
 impl Scope {
     /// Creates a scope without tasks. `offload` will run its blocking work.
     pub fn new(name: impl Into<String>, offload: Arc<dyn Offload>) -> Scope {
-        Scope(Arc::new(Inner { name: name.into(), offload, paused: AtomicBool::new(false), tasks: Mutex::default() }))
+        let (paused, tasks, standstills) = Default::default();
+        Scope(Arc::new(Inner { name: name.into(), offload, paused, tasks, standstills }))
+    }
+
+    pub(super) fn standstills(&self) -> &Arc<Standstills> {
+        &self.0.standstills
     }
 
     /// Returns the name of the node that the scope belongs to, for logs.

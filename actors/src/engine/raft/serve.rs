@@ -301,7 +301,8 @@ fn appends(receive: ReceiveHalf, leader: NodeId) -> impl Stream<Item = AppendEnt
 }
 
 async fn reply<T: Serialize>(mut exchange: Exchange, answer: &T) {
-    exchange.set_deadline(exchange.deadline().max(Instant::now() + Duration::from_secs(1)));
+    let soonest = Instant::now() + Duration::from_secs(1);
+    exchange.set_deadline(exchange.deadline().map_or(soonest, |deadline| deadline.max(soonest)));
     log_lost(exchange.reply(answer).await);
 }
 

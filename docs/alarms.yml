@@ -60,6 +60,11 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires within 30 days; see dfs-cli certs renew"
+      - alert: DfsAuthorityExpires
+        expr: min(dfs_authority_expiry_timestamp_seconds) - time() < 30 * 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "the certificate of the authority expires within 30 days; create a new authority"
       - alert: DfsStorageNodeUnreachable
         expr: max(dfs_storage_nodes_unreachable) > 0
         for: 2m

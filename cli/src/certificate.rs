@@ -9,6 +9,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::local_file;
 use crate::moment::utc;
+use crate::output::note;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
@@ -23,6 +24,11 @@ use std::time::Duration;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
+/// Warnings begin this long before a certificate expires.
+const WARN_BEFORE: Duration = DAY.saturating_mul(30);
+/// What to do about the end of an authority.
+const NEW_AUTHORITY: &str =
+    "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
 /// Client name in the client certificate of a local cluster.
 const CLIENT: &str = "local";
 
@@ -69,9 +75,21 @@ impl CertificateDirectory {
         })
     }
 
+    /// Returns the authority if it can still issue certificates. Warns if it expires soon.
+    fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
+        let (authority, now) = (self.authority()?, world.wall_clock.now());
+        let expires = inspect(&self.files("ca").certificate)?.not_after;
+        match authority_warning(expires, now) {
+            Some(warning) if expires <= now => return Err(Failure::new(Exit::LocalFile, warning)),
+            Some(warning) => note(format_args!("warning: {warning}")),
+            None => {}
+        }
+        Ok(authority)
+    }
+
     /// Issues a certificate for a node or client, with a new private key. Fails if this role and name already have one.
     pub fn issue(&self, world: &World, role: Role, name: &str, days: u32) -> Result<IdentityFiles, Failure> {
-        let authority = self.authority()?;
+        let authority = self.valid_authority(world)?;
         // The authority checks the name before it becomes part of a path.
         let issued = authority.issue(role, name, DAY * days, world.wall_clock.now());
         let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
@@ -83,7 +101,7 @@ impl CertificateDirectory {
 
     /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
     pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
-        let authority = self.authority()?;
+        let authority = self.valid_authority(world)?;
         let entries = std::fs::read_dir(&self.0).map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
@@ -113,7 +131,7 @@ impl CertificateDirectory {
         if !authority.certificate.exists() && !authority.key.exists() {
             created.push(self.create_authority(world)?.certificate);
         }
-        let authority = self.authority()?;
+        let authority = self.valid_authority(world)?;
         let now = world.wall_clock.now();
         let client = (Role::Admin, CLIENT.to_owned(), self.files("client"));
         let nodes = nodes.into_iter().map(|(role, name)| {
@@ -152,7 +170,14 @@ pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
 pub fn expiry_warning(owner: &impl Display, expires: WallTime, now: WallTime) -> Option<String> {
     let warning =
         || format!("the certificate of {owner} is valid only until {} UTC; see `dfs-cli certs renew`", utc(expires));
-    (remaining(expires, now) < 30 * DAY).then(warning)
+    (remaining(expires, now) < WARN_BEFORE).then(warning)
+}
+
+/// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
+pub fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
+    let state = if expires <= now { "expired at" } else { "is valid only until" };
+    let warning = || format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires));
+    (remaining(expires, now) < WARN_BEFORE).then(warning)
 }
 
 /// Reads a certificate file and returns its contents, such as the owner and the validity.
@@ -195,6 +220,7 @@ fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use dfs_transport::identity::Identity;
+    use dfs_transport::world::WallClock;
 
     #[tokio::test]
     async fn only_certificates_of_the_own_authority_are_renewed() {
@@ -205,6 +231,33 @@ mod tests {
         }
         std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
         assert_eq!(CertificateDirectory::new(own.path()).renew(&world, 30).unwrap(), [own.path().join("client.pem")]);
+    }
+
+    struct StoppedClock(WallTime);
+
+    impl WallClock for StoppedClock {
+        fn now(&self) -> WallTime {
+            self.0
+        }
+    }
+
+    #[tokio::test]
+    async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
+        let (world, parent) = (World::production("test"), tempfile::tempdir().unwrap());
+        let directory = CertificateDirectory::new(parent.path());
+        directory.complete(&world, []).unwrap();
+        let (ca, client) = (directory.files("ca").certificate, directory.files("client"));
+        let end = inspect(&ca).unwrap().not_after;
+        let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
+        let soon = WallTime(end.0 - 1000);
+        directory.renew(&at(soon), 365).unwrap();
+        let identity = Identity::load(&ca, &client.certificate, &client.key).unwrap();
+        assert_eq!(expiry_warning(&"me", identity.expires(), soon), None);
+        let warning = authority_warning(identity.authority_expires(), soon).unwrap();
+        assert!(warning.contains("of the authority is valid only until"), "{warning}");
+        assert_eq!(authority_warning(end, world.wall_clock.now()), None);
+        assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
+        assert!(directory.issue(&at(end), Role::Client, "me", 365).unwrap_err().message.contains("authority expired"));
     }
 
     #[tokio::test]

@@ -160,6 +160,10 @@ impl Network for Faulty<dyn Network> {
         Ok(self.switch.wrap(self.real.bind(address)?))
     }
 
+    fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
+        self.real.route_mtu(address)
+    }
+
     fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.real.resolve(host, port)
     }

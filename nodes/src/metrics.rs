@@ -121,8 +121,10 @@ impl NodeParts {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
         text.labelled(COUNTER, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
-        let help = "When the certificate of this node or of its authority expires, in seconds since 1970.";
+        let help = "When the certificate of this node expires, in seconds since 1970.";
         text.gauge("dfs_certificate_expiry_timestamp_seconds", help, self.endpoint.certificate_expires().0 / 1000);
+        let help = "When the certificate of this node's authority expires, in seconds since 1970.";
+        text.gauge("dfs_authority_expiry_timestamp_seconds", help, self.endpoint.authority_expires().0 / 1000);
         let connections = Role::ALL.map(|role| (role.word(), self.endpoint.connections(role)));
         text.labelled(GAUGE, "dfs_connections", "Incoming connections by role.", "role", connections);
         let rejections = Rejection::ALL.map(|(rejection, reason)| (reason, self.endpoint.rejected(rejection)));

@@ -387,6 +387,11 @@ impl Network for Host {
         Ok(Arc::new(SimSocket::new(self.network.clone(), port)))
     }
 
+    /// Returns the MTU of the default link. A fault can give the path a smaller one.
+    fn route_mtu(&self, _: SocketAddr) -> Option<usize> {
+        Some(self.network.state().default_link.udp_payload_max + link::HEADER_BYTES)
+    }
+
     /// Fails: simulated machines have no host names.
     fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         Err(io::ErrorKind::NotFound.into())

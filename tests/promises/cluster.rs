@@ -24,7 +24,7 @@ pub struct Cluster {
 }
 
 /// Returns a command that runs the program under test. Variables with the prefix `DFS_` are removed from its
-/// environment, and its output is captured.
+/// environment, and its output is captured. Nodes use the datagrams of a network with an MTU of 1,500 bytes.
 pub fn executable() -> Command {
     build(THIS_BUILD)
 }
@@ -37,6 +37,7 @@ pub fn build(path: &str) -> Command {
             command.env_remove(name);
         }
     }
+    command.env("DFS_MAX_UDP_PAYLOAD_BYTES", "1472");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

@@ -4,6 +4,7 @@
 //!
 //! The endpoint does not interpret requests and does not check permissions. The [`Dispatch`] does both.
 
+mod batching;
 mod config;
 mod congestion;
 mod counters;
@@ -21,6 +22,7 @@ use crate::identity::{Identity, PeerIdentity};
 use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Peers};
 use crate::world::{Task, World};
+use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
 use dfs_core::id::{ClusterIdentity, Incarnation, NodeId, Role};
@@ -163,7 +165,8 @@ impl Endpoint {
         let configs = QuicConfigs::new(world, &identity, &settings)?;
         let failed = |source| BindError::Socket { address: settings.listen, source };
         let traffic = Arc::new(Traffic::default());
-        let socket = world.network.bind(settings.listen).map_err(failed)?;
+        let socket =
+            Arc::new(BatchingSocket::new(world.network.bind(settings.listen).map_err(failed)?, world.scope.clone()));
         let socket =
             Arc::new(SplittingSocket { socket, packet_bytes_max: settings.max_udp_payload, traffic: traffic.clone() });
         let runtime = Arc::new(world.scope.clone());
@@ -199,10 +202,16 @@ impl Endpoint {
         self.shared.identity.peer()
     }
 
-    /// Returns when the certificate of this endpoint expires, or that of its authority if this is earlier.
+    /// Returns when the certificate of this endpoint expires.
     #[must_use]
     pub fn certificate_expires(&self) -> WallTime {
         self.shared.identity.expires()
+    }
+
+    /// Returns when the certificate of this endpoint's authority expires.
+    #[must_use]
+    pub fn authority_expires(&self) -> WallTime {
+        self.shared.identity.authority_expires()
     }
 
     /// Sets the cluster that this endpoint belongs to. New connections with peers of other clusters are refused from

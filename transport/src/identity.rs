@@ -294,10 +294,16 @@ impl Identity {
         &self.0.peer
     }
 
-    /// Returns when the certificate expires, or that of the authority if this is earlier.
+    /// Returns when the local certificate expires.
     #[must_use]
     pub fn expires(&self) -> WallTime {
-        last_expiry(&self.certified().cert[..1]).min(self.0.authority_expires)
+        last_expiry(&self.certified().cert[..1])
+    }
+
+    /// Returns when the certificate of the authority expires. TLS does not check this (RFC 5280, section 6.1.1).
+    #[must_use]
+    pub fn authority_expires(&self) -> WallTime {
+        self.0.authority_expires
     }
 
     /// Uses the certificate and key of `renewed` for all new connections of a node. Returns false if it is the same certificate.

@@ -198,6 +198,14 @@ impl Peers {
         self.slots.map.lock().get(&(*to, ConnectionClass::Bulk))?.round_trip()
     }
 
+    /// Returns the size of the largest datagram that an open bulk connection can send now, in bytes.
+    #[must_use]
+    pub fn largest_datagram(&self) -> Option<u16> {
+        let slots = self.slots.map.lock().clone();
+        let bulk = slots.iter().filter(|((_, class), _)| *class == ConnectionClass::Bulk);
+        bulk.filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu)).max()
+    }
+
     /// Opens a new QUIC stream to a peer within `time`, and connects to the peer first if needed. With a limit for `silence`,
     /// each of the two steps has that long instead.
     async fn stream(

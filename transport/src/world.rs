@@ -46,6 +46,10 @@ pub trait Network: Send + Sync + 'static {
     /// Fails if the address is in use or does not belong to this machine.
     fn bind(&self, address: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
+    /// Returns the MTU of this machine's route to `address`, with the IP and UDP headers, if it is known. Other parts of the path
+    /// may have a smaller one.
+    fn route_mtu(&self, address: SocketAddr) -> Option<usize>;
+
     /// Returns the present IP addresses of a host name, each with `port`. Blocks, possibly for many seconds.
     ///
     /// # Errors

@@ -37,9 +37,10 @@ impl Launcher {
         if self.end_with_parent {
             command.args(["--end-with-parent", &std::process::id().to_string()]);
         }
-        // `DFS_` variables of the launcher must not change the settings of the node.
+        // `DFS_` variables of the launcher must not change the settings of the node. Only the size of datagrams is passed on,
+        // so that a local cluster can behave as on an ordinary network.
         for (variable, _) in std::env::vars_os() {
-            if variable.as_encoded_bytes().starts_with(b"DFS_") {
+            if variable.as_encoded_bytes().starts_with(b"DFS_") && variable != "DFS_MAX_UDP_PAYLOAD_BYTES" {
                 command.env_remove(variable);
             }
         }

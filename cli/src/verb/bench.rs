@@ -168,6 +168,9 @@ async fn measure(
             }
         }
     }
+    if let Some(bytes) = bench.client().largest_datagram() {
+        note(format_args!("chunks travelled in datagrams of up to {bytes} bytes"));
+    }
     if let Some(parts_bench) = parts_bench {
         parts_bench.close().await;
         report.parts = Some(parts);

@@ -1,6 +1,6 @@
 //! `status`: shows the state of the cluster on one screen.
 
-use crate::certificate::expiry_warning;
+use crate::certificate::{authority_warning, expiry_warning};
 use crate::connect::ClusterArgs;
 use crate::failure::Failure;
 use crate::leaderless::{self, Leaderless};
@@ -77,8 +77,11 @@ impl StatusArgs {
     }
 }
 
-/// Warns about the certificate of a node that expires first, if that is soon. Nodes that do not respond are left out.
+/// Warns if the authority or the certificate of a node expires soon. Nodes that do not respond are left out.
 async fn warn_of_expiry(client: &Client, now: WallTime) {
+    if let Some(warning) = authority_warning(client.authority_expires(), now) {
+        note(format_args!("warning: {warning}"));
+    }
     let Ok(nodes) = client.nodes().await else { return };
     let describe = async |node: &MetadataNodeInfo| {
         let description = client.describe_node(node.address.address, Role::Metadata).await.ok()?;

@@ -8,6 +8,7 @@ use dfs_core::meta::ReceiptRecord;
 use dfs_core::name::FileName;
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_core::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus, ClusterSummary,
@@ -18,6 +19,19 @@ use dfs_core::wire::metadata::{
 use futures_util::{TryStreamExt, stream};
 
 impl Client {
+    /// Returns when the certificate of the cluster's authority expires.
+    #[must_use]
+    pub fn authority_expires(&self) -> WallTime {
+        self.0.endpoint.authority_expires()
+    }
+
+    /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
+    /// connection for chunks.
+    #[must_use]
+    pub fn largest_datagram(&self) -> Option<u16> {
+        self.0.peers.largest_datagram()
+    }
+
     /// Returns all metadata nodes and storage nodes of the cluster.
     pub async fn nodes(&self) -> Result<ClusterNodes, ClientError> {
         let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new() };

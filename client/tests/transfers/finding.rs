@@ -64,6 +64,10 @@ impl Network for OneHost {
         self.network.bind(address)
     }
 
+    fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
+        self.network.route_mtu(address)
+    }
+
     fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         self.address.lock().map(|address| vec![address]).ok_or(io::ErrorKind::NotFound.into())
     }

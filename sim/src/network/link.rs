@@ -11,7 +11,7 @@ use std::time::Duration;
 const QUANTUM: Duration = Duration::from_millis(1);
 
 /// Size of the IP and UDP headers of a packet, in bytes.
-const HEADER_BYTES: usize = 28;
+pub(super) const HEADER_BYTES: usize = 28;
 
 /// The behaviour of one direction of a network link.
 #[derive(Clone, Copy, Debug)]

@@ -235,6 +235,13 @@ impl<'s> Stage<'s> {
         })
     }
 
+    /// Requires that the user's client can send datagrams of at least `bytes` bytes to a storage node.
+    pub async fn expect_datagrams(&self, bytes: u16) {
+        let largest = self.user.user.client().largest_datagram();
+        let checked = require(largest >= Some(bytes), || format!("the largest has {largest:?} bytes"));
+        self.step(format_args!("datagrams have {bytes} bytes"), future::ready(checked)).await;
+    }
+
     /// Requires that a file does not exist.
     pub async fn expect_missing(&self, name: &str) {
         self.read(name).refused("not found").await;

@@ -20,6 +20,9 @@ pub(super) fn all() -> Vec<Story> {
         story("narrow-repair", 3, 4, narrow_repair)
             .shows("Repair finishes copies that take minutes on a slow link (23).")
             .large_chunks(),
+        story("full-datagrams", 1, 3, full_datagrams)
+            .shows("A new connection uses the MTU of its route at once (22).")
+            .large_chunks(),
         story("starved-node", 3, 4, starved_node)
             .shows("A storage node with a tenth of a CPU stays in use (22).")
             .large_chunks(),
@@ -82,6 +85,11 @@ async fn narrow_repair(stage: &Stage<'_>) {
     // The node is dead after 30 s, and the copies need 140 s on the link.
     stage.wait(seconds(170)).await;
     stage.within(seconds(30)).expect_repaired("a", 3, dead).await;
+}
+
+async fn full_datagrams(stage: &Stage<'_>) {
+    stage.upload("a", kib(500)).await;
+    stage.expect_datagrams(1440).await;
 }
 
 async fn starved_node(stage: &Stage<'_>) {

@@ -17,6 +17,7 @@ use quinn::{
     ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, NoneTokenStore,
     ServerConfig, TransportConfig, ValidationTokenConfig, VarInt,
 };
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,14 +39,19 @@ const NEW_STREAMS_MAX: u32 = 2;
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// The maximum number of bytes buffered for a connection that is not accepted yet.
 const INCOMING_BYTES_MAX: u64 = 64 * 1024;
+/// The search for the largest datagram ends when a step would be smaller than this, in bytes.
+const MTU_STEP_MIN: u16 = 10;
 const CONNECTION_ID_BYTES: usize = 8;
 
 /// The QUIC configurations of an endpoint, for incoming connections and for each class of outgoing connection.
 pub(crate) struct QuicConfigs {
     pub(super) endpoint: EndpointConfig,
+    /// Its transport configuration is replaced for each connection, like that of `client`.
     pub(super) server: ServerConfig,
-    control: ClientConfig,
-    bulk: ClientConfig,
+    client: ClientConfig,
+    world: World,
+    role: Role,
+    max_udp_payload: u16,
 }
 
 impl QuicConfigs {
@@ -70,7 +76,6 @@ impl QuicConfigs {
         tokens.sent(0);
         let mut server = ServerConfig::with_crypto(Arc::new(crypto));
         server
-            .transport_config(Arc::new(transport(world, settings, BULK_IDLE_MS, None, NEW_STREAMS_MAX)))
             .validation_token_config(tokens)
             .time_source(Arc::new(TlsClock(clock.clone())))
             .max_incoming(settings.handshakes_max)
@@ -79,29 +84,51 @@ impl QuicConfigs {
 
         let crypto = QuicClientConfig::try_from(tls::client_config(identity, clock))
             .expect("the provider has QUIC's initial cipher suite");
-        let crypto = Arc::new(crypto);
-        let client = |idle_ms, keep_alive_ms| {
-            let mut config = ClientConfig::new(crypto.clone());
-            config.token_store(Arc::new(NoneTokenStore));
-            // Only the side that opened a connection may open streams on it.
-            config.transport_config(Arc::new(transport(world, settings, idle_ms, Some(keep_alive_ms), 0)));
-            config
-        };
-        let control = match identity.peer().role {
-            Role::Storage => client(STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS),
-            _ => client(CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS),
-        };
-        // A transfer may pause while a disk flushes, so bulk connections need a longer idle timeout.
-        let bulk = client(BULK_IDLE_MS, BULK_IDLE_MS / 4);
-        Ok(QuicConfigs { endpoint, server, control, bulk })
+        let mut client = ClientConfig::new(Arc::new(crypto));
+        client.token_store(Arc::new(NoneTokenStore));
+        let (world, role, max_udp_payload) = (world.clone(), identity.peer().role, settings.max_udp_payload);
+        Ok(QuicConfigs { endpoint, server, client, world, role, max_udp_payload })
     }
 
     /// Returns the configuration for an outgoing connection of this class.
-    pub(crate) fn client(&self, class: ConnectionClass) -> ClientConfig {
-        match class {
-            ConnectionClass::Control => self.control.clone(),
-            ConnectionClass::Bulk => self.bulk.clone(),
-        }
+    pub(crate) fn client(&self, class: ConnectionClass, peer: SocketAddr) -> ClientConfig {
+        let (idle_ms, keep_alive_ms) = match (class, self.role) {
+            (ConnectionClass::Control, Role::Storage) => (STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS),
+            (ConnectionClass::Control, _) => (CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS),
+            // A transfer may pause while a disk flushes, so bulk connections need a longer idle timeout.
+            (ConnectionClass::Bulk, _) => (BULK_IDLE_MS, BULK_IDLE_MS / 4),
+        };
+        let mut config = self.client.clone();
+        // Only the side that opened a connection may open streams on it.
+        config.transport_config(Arc::new(transport(
+            &self.world,
+            self.payload_max(peer),
+            idle_ms,
+            Some(keep_alive_ms),
+            0,
+        )));
+        config
+    }
+
+    /// Returns the configuration for an incoming connection.
+    pub(super) fn server_for(&self, peer: SocketAddr) -> Arc<ServerConfig> {
+        let mut config = self.server.clone();
+        config.transport_config(Arc::new(transport(
+            &self.world,
+            self.payload_max(peer),
+            BULK_IDLE_MS,
+            None,
+            NEW_STREAMS_MAX,
+        )));
+        Arc::new(config)
+    }
+
+    /// Returns the largest UDP payload to try with a peer. Each size that is too large would cost three lost probes.
+    fn payload_max(&self, peer: SocketAddr) -> u16 {
+        let header_bytes = if peer.ip().to_canonical().is_ipv4() { 28 } else { 48 };
+        let route =
+            self.world.network.route_mtu(peer).and_then(|mtu| u16::try_from(mtu.checked_sub(header_bytes)?).ok());
+        route.map_or(self.max_udp_payload, |route| route.min(self.max_udp_payload))
     }
 }
 
@@ -115,13 +142,13 @@ pub(super) fn streams_max(class: ConnectionClass) -> VarInt {
 
 fn transport(
     world: &World,
-    settings: &EndpointSettings,
+    payload_max: u16,
     idle_ms: u64,
     keep_alive_ms: Option<u64>,
     streams_max: u32,
 ) -> TransportConfig {
     let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(settings.max_udp_payload);
+    discovery.upper_bound(payload_max).minimum_change(MTU_STEP_MIN);
     let idle = IdleTimeout::try_from(Duration::from_millis(idle_ms)).expect("QUIC allows timeouts of this length");
     let mut config = TransportConfig::default();
     config

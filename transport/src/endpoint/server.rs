@@ -102,7 +102,8 @@ async fn serve_connection(
     let address = incoming.remote_address();
     let scope = shared.world.scope.clone();
     let stopwatch = scope.stopwatch();
-    let accepted = scope.timeout(HELLO_WAIT, async { incoming.accept()?.await }).await;
+    let accepted =
+        scope.timeout(HELLO_WAIT, async { incoming.accept_with(shared.configs.server_for(address))?.await }).await;
     let connection = match accepted.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(connection) => connection,
         Err(error) => {

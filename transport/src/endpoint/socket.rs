@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 /// The maximum number of bytes that the kernel accepts in one send: 64 KiB − 1, minus the headers of IPv4 and UDP.
-const SEND_BYTES_MAX: usize = 65_507;
+pub(super) const SEND_BYTES_MAX: usize = 65_507;
 
 /// A UDP socket that splits sends that are too large for the kernel.
 #[derive(Debug)]
@@ -84,14 +84,14 @@ impl AsyncUdpSocket for SplittingSocket {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::lock::Mutex;
     use std::net::Ipv4Addr;
 
     /// A socket that only records the size of each send.
     #[derive(Debug, Default)]
-    struct Recorder(Mutex<Vec<(usize, Option<usize>)>>);
+    pub(crate) struct Recorder(pub(crate) Mutex<Vec<(usize, Option<usize>)>>);
 
     impl AsyncUdpSocket for Recorder {
         fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
@@ -114,6 +114,10 @@ mod tests {
 
         fn local_addr(&self) -> io::Result<SocketAddr> {
             Ok((Ipv4Addr::LOCALHOST, 1).into())
+        }
+
+        fn max_transmit_segments(&self) -> usize {
+            64
         }
     }
 

@@ -19,7 +19,9 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 /// The maximum number of buffers to take from QUIC in one read.
-const CHUNKS_AT_ONCE: usize = 16;
+const CHUNKS_AT_ONCE: usize = 48;
+/// Payload that arrives in buffers smaller than this is copied together, because each piece has a cost for the caller.
+const JOINED_BELOW_BYTES: usize = 4096;
 /// Maximum memory that is allocated for a message before its data arrives, in bytes. So a peer cannot reserve much
 /// memory with a header that claims a long message.
 const MESSAGE_BYTES_AHEAD: usize = 64 * 1024;
@@ -122,7 +124,7 @@ impl ReceiveHalf {
             return Err(CallError::Broken);
         }
         let left = usize::try_from(self.payload_left).unwrap_or(usize::MAX);
-        let payload = self.take_at_most(max.min(left));
+        let payload = self.take_joined(max.min(left));
         self.payload_left -= payload.len() as u64;
         self.timer.connection.record_progress();
         Ok(Some(payload))
@@ -230,6 +232,19 @@ impl ReceiveHalf {
                 Ok(true)
             }
         }
+    }
+
+    /// Removes up to `max` buffered bytes and returns them. Small buffers are joined.
+    fn take_joined(&mut self, max: usize) -> Bytes {
+        let length = max.min(self.buffered_bytes);
+        if self.buffers.len() < 2 || self.buffered_bytes >= self.buffers.len() * JOINED_BELOW_BYTES {
+            return self.take_at_most(max);
+        }
+        let mut joined = Vec::with_capacity(length);
+        while joined.len() < length {
+            joined.extend_from_slice(&self.take_at_most(length - joined.len()));
+        }
+        joined.into()
     }
 
     /// Removes up to `max` bytes from the front of the first buffer and returns them.

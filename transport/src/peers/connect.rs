@@ -29,7 +29,8 @@ pub(super) async fn connect(
 ) -> Result<PeerConnection, UnreachableReason> {
     let scope = &shared.world.scope;
     let attempt = async {
-        let connecting = shared.quinn.connect_with(shared.configs.client(class), to.address, SERVER_NAME)?;
+        let connecting =
+            shared.quinn.connect_with(shared.configs.client(class, to.address), to.address, SERVER_NAME)?;
         let connection = connecting.await.map_err(|error| UnreachableReason::from(&error))?;
         let connection = PeerConnection::new(connection, scope.clone());
         let introduced = introduce(shared, &connection, to, class).await;

@@ -14,7 +14,7 @@ use crate::connection::PeerConnection;
 use crate::endpoint::Shared;
 use crate::lock::Mutex;
 use crate::world::OwnedTask;
-use dfs_core::limit::{CONNECTION_UNUSED_MS, PEER_BACKOFF};
+use dfs_core::limit::{CONNECTION_UNUSED_MS, PEER_BACKOFF, STANDSTILL_ENDS_CONNECTIONS_MS};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -33,6 +33,8 @@ enum SlotState {
     Connected {
         connection: PeerConnection,
         used: Instant,
+        /// How long the process had stood still in all at the last use.
+        standstill: Duration,
         #[allow(dead_code, reason = "held: it ends with the state")]
         dropping_unused: OwnedTask<()>,
     },
@@ -60,8 +62,13 @@ impl ConnectionSlot {
 
     /// Returns the round-trip time of the connection, or `None` if there is no connection.
     pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.open_connection().map(|connection| connection.quic().rtt())
+    }
+
+    /// Returns the connection if there is one. This does not count as a use.
+    pub(super) fn open_connection(&self) -> Option<PeerConnection> {
         match &self.state.lock().0 {
-            SlotState::Connected { connection, .. } => Some(connection.quic().rtt()),
+            SlotState::Connected { connection, .. } => Some(connection.clone()),
             _ => None,
         }
     }
@@ -83,10 +90,15 @@ impl ConnectionSlot {
         self: &Arc<Self>,
         shared: &Arc<Shared>,
     ) -> Result<ConnectOutcome, watch::Receiver<Option<ConnectOutcome>>> {
+        // After a long standstill, the packets that have waited make a connection look alive that the peer has closed.
+        let total = shared.world.scope.standstill();
+        let is_stale = |earlier: Duration| total >= earlier + Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
         let (state, _) = &mut *self.state.lock();
         match state {
-            SlotState::Connected { connection, used, .. } if connection.quic().close_reason().is_none() => {
-                *used = Instant::now();
+            SlotState::Connected { connection, used, standstill, .. }
+                if connection.quic().close_reason().is_none() && !is_stale(*standstill) =>
+            {
+                (*used, *standstill) = (Instant::now(), total);
                 return Ok(Ok(connection.clone()));
             }
             SlotState::BackingOff { until, reason } if Instant::now() < *until => return Ok(Err(reason.clone())),
@@ -114,12 +126,18 @@ impl ConnectionSlot {
     }
 
     fn settle(self: &Arc<Self>, shared: &Shared, outcome: &ConnectOutcome) {
+        let standstill = shared.world.scope.standstill();
         let (state, failures) = &mut *self.state.lock();
         match outcome {
             Ok(connection) => {
                 *failures = 0;
                 let dropping_unused = shared.world.scope.spawn(drop_unused(Arc::downgrade(self))).owned();
-                *state = SlotState::Connected { connection: connection.clone(), used: Instant::now(), dropping_unused };
+                *state = SlotState::Connected {
+                    connection: connection.clone(),
+                    used: Instant::now(),
+                    standstill,
+                    dropping_unused,
+                };
             }
             Err(reason) => {
                 *failures += 1;

@@ -8,10 +8,11 @@ use super::scope::{Offload, Scope};
 use super::{Entropy, EntropySource, Network, WallClock, World};
 use dfs_core::time::{WallTime, whole_milliseconds};
 use job_batches::JobBatches;
+use nix::sys::socket::{getsockopt, sockopt};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Once, mpsc};
 use std::time::SystemTime;
 
 /// The requested size of the kernel's send buffer and receive buffer for each socket, in bytes. Each must hold a whole
@@ -61,15 +62,42 @@ impl Network for UdpNetwork {
         let socket = std::net::UdpSocket::bind(address)?;
         let options = quinn::udp::UdpSockRef::from(&socket);
         let state = quinn::udp::UdpSocketState::new(options)?;
-        // The kernel limits the buffer sizes to net.core.rmem_max and wmem_max. Smaller buffers only cost speed.
+        // Smaller buffers only cost speed.
         let _ = state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
         let _ = state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
+        if let (Ok(receive), Ok(send)) =
+            (state.recv_buffer_size((&socket).into()), state.send_buffer_size((&socket).into()))
+            && let Some(warning) = buffer_warning(receive, send)
+        {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!("{warning}"));
+        }
         quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, socket)
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
+    fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
+        let any = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+        // Connecting only looks up the route. Linux has this option for IPv6 sockets too.
+        let socket = std::net::UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(address).ok()?;
+        getsockopt(&socket, sockopt::IpMtu).ok()?.try_into().ok()
     }
 
     fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok((host, port).to_socket_addrs()?.collect())
     }
+}
+
+/// Returns a warning if the system has capped the buffers of a socket. Linux reports twice the size that it has granted.
+fn buffer_warning(receive_bytes: usize, send_bytes: usize) -> Option<String> {
+    let granted = receive_bytes.min(send_bytes) / 2;
+    (granted < SOCKET_BUFFER_BYTES).then(|| {
+        format!(
+            "the system limits socket buffers to {granted} bytes, which slows down transfers; \
+             set net.core.rmem_max and net.core.wmem_max to at least {SOCKET_BUFFER_BYTES}"
+        )
+    })
 }
 
 #[derive(Default)]
@@ -116,6 +144,20 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Duration;
+
+    #[test]
+    fn capped_socket_buffers_are_reported() {
+        let full = 2 * SOCKET_BUFFER_BYTES;
+        assert_eq!(buffer_warning(full, full), None);
+        for (receive, send) in [(425_984, full), (full, 425_984)] {
+            assert!(buffer_warning(receive, send).is_some_and(|warning| warning.contains("to 212992 bytes")));
+        }
+    }
+
+    #[test]
+    fn the_mtu_of_a_route_is_known() {
+        assert!(UdpNetwork.route_mtu(([127, 0, 0, 1], 9).into()).is_some_and(|mtu| mtu >= 1280));
+    }
 
     #[tokio::test]
     async fn a_killed_scope_has_no_tasks() {

@@ -1,7 +1,7 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
 use super::watchdog;
-use crate::certificate::{expiry_warning, refuse_exposed_key};
+use crate::certificate::{authority_warning, expiry_warning, refuse_exposed_key};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -124,10 +124,12 @@ pub fn unusable(error: EnvironmentError) -> Failure {
     Failure::new(exit, error)
 }
 
-/// Uses a renewed certificate as soon as its files are complete, and warns while the present one expires soon.
+/// Uses a renewed certificate as soon as its files are complete, and warns while the present one or the authority expires soon.
 async fn follow_certificate(world: World, identity: Identity, settings: NodeSettings) {
     loop {
-        if let Some(warning) = expiry_warning(&settings.name(), identity.expires(), world.wall_clock.now()) {
+        let now = world.wall_clock.now();
+        let own = expiry_warning(&settings.name(), identity.expires(), now);
+        for warning in own.into_iter().chain(authority_warning(identity.authority_expires(), now)) {
             tracing::warn!("{warning}");
         }
         sleep(CERTIFICATE_INTERVAL).await;

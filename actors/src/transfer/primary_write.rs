@@ -28,8 +28,7 @@ use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
     DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, SMALL_FILE_BYTES_MAX,
-    STALLS_PER_SILENCE,
-    STRAGGLER_WAIT_MS,
+    STALLS_PER_SILENCE, STRAGGLER_WAIT_MS,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;

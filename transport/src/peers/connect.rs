@@ -14,15 +14,42 @@ use dfs_core::limit::HELLO_MS;
 use dfs_core::refusal::Refusal;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time for the handshake and the hellos.
 pub(crate) const HELLO_WAIT: Duration = Duration::from_millis(HELLO_MS);
+/// How often connecting starts again after a standstill.
+const RESTARTS_MAX: u32 = 2;
 
 /// Opens a connection and exchanges hellos (the first messages) with the peer. The TLS handshake alone is not enough:
 /// the peer checks the local certificate only afterwards.
+///
+/// Starts again if this process stands still for so long that the peer has given up the attempt.
 pub(super) async fn connect(
+    shared: &Shared,
+    to: &Destination,
+    class: ConnectionClass,
+) -> Result<PeerConnection, UnreachableReason> {
+    for _ in 0..RESTARTS_MAX {
+        let stopwatch = shared.world.scope.stopwatch();
+        let mut connecting = pin!(connect_once(shared, to, class));
+        // The timeout of the attempt wakes this task after such a standstill.
+        let outcome = poll_fn(|cx| match stopwatch.standstill() >= HELLO_WAIT {
+            true => Poll::Ready(None),
+            false => connecting.as_mut().poll(cx).map(Some),
+        });
+        if let Some(outcome) = outcome.await {
+            return outcome;
+        }
+    }
+    connect_once(shared, to, class).await
+}
+
+async fn connect_once(
     shared: &Shared,
     to: &Destination,
     class: ConnectionClass,

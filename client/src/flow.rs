@@ -4,7 +4,7 @@
 //! have no complete chunk to resume from.
 
 use dfs_core::limit::{BLOCK_BYTES, TRANSFER_TIME_AIM_MS, TRANSFER_WINDOW_FIRST_BYTES, TRANSFERS_AT_ONCE_MIN};
-use parking_lot::Mutex;
+use dfs_transport::lock::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 

@@ -5,8 +5,8 @@
 //! probably follows. It leaves with the next ones, or as soon as the other ready tasks have had a turn without adding to it.
 
 use super::socket::SEND_BYTES_MAX;
+use crate::lock::Mutex;
 use crate::world::Scope;
-use parking_lot::Mutex;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::BTreeMap;

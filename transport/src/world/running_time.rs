@@ -7,8 +7,8 @@
 //! Running time is not for leases, caches or anything else that other machines time too.
 
 use super::scope::Scope;
+use crate::lock::Mutex;
 use futures_util::FutureExt;
-use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;

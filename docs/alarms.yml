@@ -32,7 +32,7 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "a metadata node does not respond to the leader; without another one the quorum may be lost"
+          summary: "a metadata node does not respond or stores no log entries; without another one the quorum may be lost"
       - alert: DfsMetadataNodeBehind
         expr: dfs_raft_member_lag_entries > 10000
         for: 5m

@@ -70,7 +70,8 @@ impl Actor for RaftActor {
         let (engine, peers) = (raft.clone(), endpoint.clone());
         let outdated = async move {
             peers.outdated().await;
-            "the cluster's metadata was recovered without this node; start it with an empty data directory and --join"
+            "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
+             then start it with --join"
                 .to_owned()
         };
         let tasks = [

@@ -61,6 +61,7 @@ pub fn metadata_node(node: &MetadataNodeInfo) -> Value {
         "match_index": node.matched,
         "last_contact_ms": node.silent_ms,
         "votes": node.votes,
+        "fault": node.fault.map(|fault| fault.word()),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::node_report::{self, NodeReport};
 use crate::table::{Table, labelled};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::Leadership;
+use dfs_core::wire::metadata::{Leadership, NodeDescription};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -46,14 +46,23 @@ impl Leaderless {
 
     /// Returns the number of metadata nodes that respond and have a vote. In a new cluster no node has one yet.
     fn voting(&self) -> usize {
-        let descriptions = self.members.iter().filter_map(|member| member.description.as_ref().ok());
-        descriptions.filter(|description| description.votes != Some(false)).count()
+        self.descriptions()
+            .filter(|description| description.votes != Some(false) && description.fault.is_none())
+            .count()
+    }
+
+    fn descriptions(&self) -> impl Iterator<Item = &NodeDescription> {
+        self.members.iter().filter_map(|member| member.description.as_ref().ok())
     }
 
     fn hint(&self) -> String {
         let (responding, voting, all) = (self.responding(), self.voting(), self.members.len());
         if 2 * voting > all {
             return format!("{responding} of {all} metadata nodes respond and should soon elect a leader: try again");
+        }
+        if let Some((node, fault)) = self.descriptions().find_map(|node| Some((node.node, node.fault?))) {
+            let name = NodeName::metadata(node);
+            return format!("{voting} of {all} metadata nodes can vote, and a majority is needed; {name} {fault}");
         }
         let lost = if self.leadership.cluster.is_some() { responding - voting } else { 0 };
         if lost > 0 && 2 * (all - lost) <= all {
@@ -114,7 +123,8 @@ fn state(member: &NodeReport) -> String {
     match &member.description {
         Ok(description) => {
             let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
-            format!("up for {}{vote}", span_ms(description.uptime_ms))
+            let fault = description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
         }
         Err(_) => "no response".to_owned(),
     }

@@ -115,6 +115,7 @@ pub mod tests {
             build: "0.1.0".to_owned(),
             ready: true,
             votes: (name.role == Role::Metadata).then_some(true),
+            fault: None,
             actor_restarts: 2,
             uptime_ms: 5_000,
             actors: vec![actor],

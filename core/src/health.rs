@@ -11,7 +11,9 @@ use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::unit::{ByteCount, count};
-use crate::wire::metadata::{ClusterSummary, Health, NodeMode, StorageLoad, UnhealthyNode};
+use crate::wire::metadata::{
+    ClusterSummary, Health, MemberFault, MetadataNodeInfo, NodeMode, StorageLoad, UnhealthyNode,
+};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -64,6 +66,8 @@ pub enum Problem {
     MetadataNodesDegraded(u64),
     /// This many metadata nodes have other metadata than the rest.
     MetadataNodesDiverged(u64),
+    /// This metadata node runs, but has a fault.
+    MetadataNodeFaulty(NodeId, MemberFault),
     /// This many active storage nodes are silent, unreachable or read-only.
     StorageNodesDegraded(u64),
     /// Uploads with the default number of copies cannot be acknowledged now, for this reason.
@@ -109,6 +113,12 @@ impl Problem {
             Problem::ChunksUnderReplicated(_) => ("chunks_under_replicated", Severity::Warning),
             Problem::MetadataNodesDegraded(_) => ("metadata_nodes_degraded", Severity::Warning),
             Problem::MetadataNodesDiverged(_) => ("metadata_nodes_diverged", Severity::Critical),
+            Problem::MetadataNodeFaulty(_, fault) => match fault {
+                MemberFault::DiskHangs => ("metadata_disk_hangs", Severity::Warning),
+                MemberFault::Stalled => ("metadata_node_stalled", Severity::Warning),
+                MemberFault::HasLostEntries => ("metadata_entries_lost", Severity::Critical),
+                MemberFault::RunsTwice(_) => ("metadata_node_runs_twice", Severity::Warning),
+            },
             Problem::StorageNodesDegraded(_) => ("storage_nodes_degraded", Severity::Warning),
             Problem::UploadsRefused(_) => ("uploads_refused", Severity::Critical),
             Problem::FewHosts(_) => ("few_hosts", Severity::Notice),
@@ -161,6 +171,7 @@ impl fmt::Display for Problem {
             Problem::MetadataNodesDiverged(nodes) => {
                 write!(f, "{} diverged from the others", count(*nodes, "metadata node has", "metadata nodes have"))
             }
+            Problem::MetadataNodeFaulty(node, fault) => write!(f, "{} {fault}", NodeName::metadata(*node)),
             Problem::StorageNodesDegraded(nodes) => {
                 write!(f, "{} silent, unreachable or read-only", count(*nodes, "storage node is", "storage nodes are"))
             }
@@ -207,12 +218,15 @@ impl ClusterSummary {
     /// Adds the problems that follow from the other fields of the summary, and puts the worst problems first.
     #[must_use]
     pub fn diagnosed(mut self) -> ClusterSummary {
+        let faulty = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
+        self.problems.extend(self.metadata_troubled.iter().filter_map(faulty));
         // Old metadata refuses all storage nodes. That they seem dead is no problem of its own.
         if matches!(self.problems.first(), Some(Problem::MetadataOutdated(_))) {
             return self;
         }
         let (repair, metadata) = (&self.repair, &self.metadata_troubled);
         let diverged = metadata.iter().filter(|node| node.differs).count() as u64;
+        let degraded = metadata.iter().filter(|node| !node.replicates() || !node.votes).count() as u64;
         let is_degraded = |node: &&UnhealthyNode| {
             let is_silent = matches!(node.health, Health::Suspect | Health::Dead);
             node.mode == NodeMode::Active && (is_silent || node.refuses_chunks || node.unreachable.is_some())
@@ -223,7 +237,7 @@ impl ClusterSummary {
             (!repair.listened || repair.swept.is_none()).then_some(Problem::CopiesUnchecked),
             counted(repair.chunks_unavailable, Problem::ChunksUnavailable),
             counted(repair.chunks_below.saturating_sub(repair.chunks_unavailable), Problem::ChunksUnderReplicated),
-            counted(metadata.len() as u64 - diverged, Problem::MetadataNodesDegraded),
+            counted(degraded, Problem::MetadataNodesDegraded),
             counted(diverged, Problem::MetadataNodesDiverged),
             counted(self.storage_troubled.iter().filter(is_degraded).count() as u64, Problem::StorageNodesDegraded),
         ];

@@ -74,6 +74,10 @@ impl NodeParts {
                 RoleParts::Metadata(namespace) => Some(namespace.raft.has_vote()),
                 RoleParts::Storage(..) => None,
             },
+            fault: match &self.role {
+                RoleParts::Metadata(namespace) => namespace.raft.own_fault(),
+                RoleParts::Storage(..) => None,
+            },
             actor_restarts: self.actors.restarts(),
             uptime_ms: whole_milliseconds(self.started.elapsed()),
             actors: self.actors.actors(),

@@ -193,10 +193,11 @@ impl Cluster {
             return Some(format!("{alive} of {storage} storage nodes are alive"));
         }
         if let Some(node) = status.metadata_troubled.first() {
-            let problem = match node.responds() {
+            let problem = match node.fault {
                 _ if node.differs => "has diverged from the other metadata nodes",
-                true => "has no vote",
-                false => "does not respond",
+                Some(fault) => fault.word(),
+                None if node.responds() => "has no vote",
+                None => "does not respond",
             };
             return Some(format!("{} {problem}", NodeName::metadata(node.address.node)));
         }
@@ -205,6 +206,9 @@ impl Cluster {
         }
         for member in &self.metadata {
             match user.call(member, &WhoLeads {}).await {
+                Ok(leadership) if !leadership.members.iter().any(|listed| listed.address == member.settings.listen) => {
+                    return Some(format!("{} is listed at another address", member.name()));
+                }
                 Ok(leadership) if leadership.applied >= status.applied => {}
                 Ok(leadership) => {
                     let (applied, newest) = (leadership.applied, status.applied);

@@ -37,6 +37,9 @@ pub enum FaultKind {
     ClockJump,
     NewAddress,
     OlderDisk,
+    OlderLog,
+    Cloned,
+    RottenSnapshot,
     EmptyDisk,
     DamagedStores,
     BadSector,
@@ -75,7 +78,10 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::BadSector as usize + 1] = [
     (FaultKind::LostSegment, "lost-segment", "A storage node loses its power, and a segment file or the end of one."),
     (FaultKind::ClockJump, "clock-jump", "The wall clock of a node jumps by up to six hours, forward or back."),
     (FaultKind::NewAddress, "new-address", "A metadata node is stopped, and returns at another address."),
-    (FaultKind::OlderDisk, "older-disk", "A storage node returns with an old state of its disk."),
+    (FaultKind::OlderDisk, "older-disk", "A node returns with an old state of its disk."),
+    (FaultKind::OlderLog, "older-log", "A metadata node returns with an old disk, if the others have its entries."),
+    (FaultKind::Cloned, "cloned", "A copy of a running metadata node starts at another address."),
+    (FaultKind::RottenSnapshot, "rotten-snapshot", "A bit flips in the snapshot file of a metadata node."),
     (FaultKind::EmptyDisk, "empty-disk", "A node returns with an empty disk."),
     (FaultKind::DamagedStores, "damaged-stores", "A node is killed, and its key-value stores do not open again."),
     (FaultKind::BadSector, "bad-sector", "A storage node is killed, and cannot read a sector that it needs to start."),
@@ -111,6 +117,7 @@ impl FaultKind {
                 | FaultKind::LostSegment
                 | FaultKind::NewAddress
                 | FaultKind::OlderDisk
+                | FaultKind::OlderLog
                 | FaultKind::EmptyDisk
                 | FaultKind::DamagedStores
                 | FaultKind::BadSector

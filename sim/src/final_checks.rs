@@ -11,7 +11,9 @@ use crate::linearizability;
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
-use crate::test_cluster::{ACTORS_STAY, NODES_STAY, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster};
+use crate::test_cluster::{
+    ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
+};
 use crate::verdict::{Failure, Verdict};
 use dfs_client::ClientError;
 use dfs_core::id::{ChunkId, GroupIndex};
@@ -47,6 +49,7 @@ pub const PROMISES: &[(&str, &str)] = &[
     (NODES_STAY, "A node ends by itself only if its disk or its store has failed."),
     (ACTORS_STAY, "An actor fails only because of a fault."),
     (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have ended."),
+    (ONE_PROCESS_PER_LOG, "One of two metadata processes with the same log gives it up."),
     (STOPS, "A node stops within a minute of the request."),
 ];
 

@@ -120,6 +120,14 @@ impl Invariants {
         self.inspector.view()
     }
 
+    /// Lets the check of votes start over, because a fault has restored an older log.
+    pub fn forget_votes(&mut self) {
+        let fresh = rule::<votes_are_kept::VotesAreKept>();
+        if let Some(rule) = self.rules.iter_mut().find(|rule| rule.name == fresh.name) {
+            *rule = fresh;
+        }
+    }
+
     /// Returns the name and the statement of each invariant.
     pub fn list() -> Vec<(&'static str, &'static str)> {
         rules().into_iter().map(|rule| (rule.name, rule.statement)).collect()

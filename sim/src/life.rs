@@ -182,6 +182,9 @@ async fn rounds(
         if random.chance(500_000) {
             cluster.snapshot(plan.victim)?;
         }
+        if let Some(victim) = plan.metadata_victim.filter(|_| number % 2 == 1) {
+            cluster.snapshot(victim)?;
+        }
         let changed = change_mode(judge, plan, random).await?;
         inject_faults(cluster, judge, plan.round(random)).await?;
         let healed = Instant::now();

@@ -13,6 +13,8 @@ mod health;
 mod history;
 mod hosts;
 mod interrupted;
+mod member_copies;
+mod member_disks;
 mod members;
 mod metadata;
 mod names;
@@ -93,6 +95,8 @@ impl Story {
             metadata::all(),
             members::all(),
             history::all(),
+            member_copies::all(),
+            member_disks::all(),
             names::all(),
             uploads::all(),
             interrupted::all(),

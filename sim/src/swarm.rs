@@ -56,8 +56,8 @@ pub struct RunPlan {
     kinds: Vec<(FaultKind, u64)>,
     /// The only storage node that may lose data permanently, alone or with its host. Every file survives that.
     pub victim: NodeName,
-    /// The only metadata node that may lose its disk or get a new address. `None` if there is only one metadata node.
-    metadata_victim: Option<NodeName>,
+    /// The only metadata node that may lose its disk, be copied or get a new address. `None` if there is only one.
+    pub metadata_victim: Option<NodeName>,
     /// Maximum number of faults in one round.
     faults_max: u64,
 }
@@ -156,14 +156,20 @@ impl RunPlan {
         // The settings of nodes and users contain the first addresses, and one of them has to stay right.
         let kind = match kind {
             FaultKind::NewAddress if self.metadata_victim.is_none() => FaultKind::Stop,
-            FaultKind::HungSync => FaultKind::StallingDisk,
+            FaultKind::OlderLog | FaultKind::Cloned if self.metadata_victim.is_none() => FaultKind::PowerCut,
+            // Without both its state and its snapshot, a node does not start until the others have a leader.
+            FaultKind::RottenSnapshot if self.kinds.iter().any(|(kind, _)| *kind == FaultKind::DamagedStores) => {
+                FaultKind::Crash
+            }
             kind => kind,
         };
         let node = match kind {
             FaultKind::EmptyDisk if random.chance(500_000) => self.metadata_victim.unwrap_or(self.victim),
             kind if kind.destroys_data() => self.victim,
-            FaultKind::SlowSync => self.metadata_node(random),
-            FaultKind::NewAddress => self.metadata_victim.unwrap_or(self.victim),
+            FaultKind::SlowSync | FaultKind::RottenSnapshot => self.metadata_node(random),
+            FaultKind::NewAddress | FaultKind::OlderLog | FaultKind::Cloned => {
+                self.metadata_victim.unwrap_or(self.victim)
+            }
             FaultKind::FailingReads | FaultKind::FilledDisk => self.storage_node(random),
             kind if kind.affects_users() && random.chance(350_000) => {
                 NodeName { role: Role::Client, id: NodeId(random.within(1..=self.shape.users)) }
@@ -242,7 +248,7 @@ mod tests {
                 kinds.insert(fault.kind);
             }
         }
-        assert_eq!(kinds.len(), FaultKind::all().count() - 1);
+        assert_eq!(kinds.len(), FaultKind::all().count());
     }
 
     #[test]

@@ -5,10 +5,13 @@
 
 mod damage;
 mod honest_status;
+mod metadata_copy;
+mod partition;
 mod recovery;
 mod speed;
 
 pub use honest_status::{KnownDefects, STATUS_IS_HONEST};
+pub use metadata_copy::ONE_PROCESS_PER_LOG;
 
 use crate::cluster::{Cluster, Member, NodeName, SETTLE_TIMEOUT, Shutdown, User};
 use crate::disk::{CAPACITY_BYTES_DEFAULT, Crash};
@@ -77,6 +80,8 @@ pub struct TestCluster {
     excused: BTreeSet<NodeName>,
     /// Earlier data of nodes, which [`FaultKind::OlderDisk`] restores.
     snapshots: BTreeMap<NodeName, MachineSnapshot>,
+    /// Second processes of metadata nodes, on machines of their own.
+    clones: BTreeMap<NodeName, Member>,
     users: Vec<IpAddr>,
     user_processes: Vec<Process>,
     /// Owns the tasks that belong to no machine.
@@ -102,6 +107,7 @@ impl TestCluster {
             faults: Vec::new(),
             excused: BTreeSet::new(),
             snapshots: BTreeMap::new(),
+            clones: BTreeMap::new(),
             users: users.iter().map(User::address).collect(),
             user_processes: users.iter().map(|user| user.process().clone()).collect(),
             scope: world.scope().clone(),
@@ -220,6 +226,9 @@ impl TestCluster {
                 self.stop(node).await?;
                 self.cluster.member_mut(node)?.move_to_next_port();
             }
+            FaultKind::OlderLog => self.restore_older_log(node)?,
+            FaultKind::Cloned => self.clone_running(node).await?,
+            FaultKind::RottenSnapshot => self.rot_snapshot(node)?,
             FaultKind::OlderDisk | FaultKind::EmptyDisk => {
                 self.cluster.member_mut(node)?.crash(Crash::Power);
                 let machine = self.machine(node)?;
@@ -231,6 +240,9 @@ impl TestCluster {
                 let after = whole_records(&machine.disk().durable())?;
                 let lost = self.losses.record(node.id, &before, &after);
                 self.trace.record("destroyed", format_args!("{node} loses {lost} chunks"));
+                if (kind, node.role) == (FaultKind::OlderDisk, Role::Metadata) {
+                    self.invariants.forget_votes();
+                }
             }
         }
         Ok(())
@@ -256,6 +268,7 @@ impl TestCluster {
                     self.start(name).await?;
                 }
             }
+            FaultKind::Cloned => self.remove_clone(node),
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
                 self.network.reconnect();
                 self.faults.iter().try_for_each(|fault| self.disconnect(fault))?;
@@ -307,6 +320,7 @@ impl TestCluster {
         self.network.heal();
         self.run_all_processes();
         for name in self.cluster.names() {
+            self.remove_clone(name);
             let machine = self.machine(name)?;
             let slows = |kind| matches!(kind, FaultKind::SlowDisk | FaultKind::StallingDisk);
             if faults.iter().any(|fault| fault.node == name && slows(fault.kind)) {
@@ -384,26 +398,6 @@ impl TestCluster {
     /// The node does not exist.
     pub fn machine(&self, node: NodeName) -> Result<&Machine, AnyError> {
         Ok(self.cluster.member(node)?.machine())
-    }
-
-    /// Cuts the network links that a network fault affects. Does nothing for other faults.
-    fn disconnect(&self, fault: &Fault) -> Verdict {
-        let address = self.machine(fault.node)?.address();
-        let others = |of_its_role: bool| -> Vec<IpAddr> {
-            let members = self.cluster.members().filter(|member| {
-                member.name() != fault.node && (!of_its_role || member.name().role == fault.node.role)
-            });
-            members.map(|member| member.machine().address()).collect()
-        };
-        match fault.kind {
-            FaultKind::Isolate => self.network.partition(&[address], &others(false)),
-            FaultKind::CutOff => self.network.partition(&[address], &others(true)),
-            FaultKind::Unplug => self.network.unplug(address),
-            FaultKind::Mute => self.network.cut(address, self.machine(fault.other)?.address()),
-            FaultKind::LostReplies => self.users.iter().for_each(|user| self.network.cut(address, *user)),
-            _ => {}
-        }
-        Ok(())
     }
 
     fn has_fault(&self, kind: FaultKind, node: NodeName) -> bool {

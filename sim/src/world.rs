@@ -141,7 +141,36 @@ pub struct MachineSnapshot {
     stores: ModelStores,
 }
 
+impl MachineSnapshot {
+    pub fn disk(&self) -> &SimDisk {
+        &self.disk
+    }
+}
+
 impl Machine {
+    /// Returns an empty machine that is switched off, for a copy of this one. All copies of a machine have the same
+    /// address, which no other machine has. Their random numbers depend on `number`.
+    pub fn duplicate(&self, number: u64) -> Machine {
+        let IpAddr::V4(address) = self.address else { unreachable!("machines have IPv4 addresses") };
+        let [_, second, third, fourth] = address.octets();
+        let seed = self.seed.fork(&format!("copy {number}"));
+        let disk = SimDisk::new(seed.fork("disk"));
+        Machine {
+            name: format!("{}-copy", self.name),
+            address: IpAddr::V4(Ipv4Addr::new(11, second, third, fourth)),
+            seed,
+            boots: 0,
+            random: seed.fork("crashes").random(),
+            wall_clock: SimWallClock::new(self.trace.start()),
+            disk: disk.clone(),
+            stores: ModelStores::default(),
+            offload: SimOffload::new(seed.fork("work"), WorkDelays::default()).with_disk(disk),
+            network: self.network.clone(),
+            trace: self.trace.clone(),
+            running: None,
+        }
+    }
+
     /// Switches the machine on. Returns what its software can use.
     ///
     /// # Panics

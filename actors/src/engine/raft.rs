@@ -16,9 +16,13 @@ mod codec;
 mod elections;
 mod handle;
 pub mod inspect;
+mod introductions;
 mod log_store;
+mod member_faults;
 mod members;
 mod network;
+mod own_member;
+mod participation;
 mod pending_write;
 mod recovery;
 mod runtime;
@@ -42,18 +46,16 @@ pub(crate) use wire::RAFT;
 
 use crate::engine::disk::Disk;
 use crate::engine::key_value::KeyValueStores;
-use clock::ClusterClock;
 use dfs_core::id::NodeId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
-use elections::Elections;
 use handle::{EngineParts, RunningEngine};
 use log_store::{LogOpenError, LogStore};
-use members::MemberAddresses;
 use network::RaftNetwork;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, SnapshotPolicy};
+use own_member::OwnMember;
 use state_machine::StateMachine;
 use std::io;
 use std::net::SocketAddr;
@@ -189,26 +191,17 @@ impl RaftEngine {
                 let others: Vec<SocketAddr> =
                     others.chain(configured.into_iter().filter(|other| *other != address)).collect();
                 // Only if the others work without this log, nothing depends on it.
-                if !members::wait_for_leader(&peers, &own, &others).await {
+                if !introductions::wait_for_leader(&peers, &own, &others).await {
                     return Err(RaftOpenError::LogDamaged);
                 }
-                LogStore::replace(&scope, node, disk, number, applied).await?
+                LogStore::replace(&scope, node, disk.clone(), number, applied).await?
             }
         };
-        machine.outlive_log(log.last_index()).await.map_err(RaftOpenError::Storage)?;
-        let (member, released) = (log.member(), log.watch_release());
-        let addresses = Arc::new(MemberAddresses::default());
-        let network = RaftNetwork { scope: scope.clone(), peers: peers.clone(), addresses: addresses.clone() };
+        let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
         let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
-        // openraft spawns its tasks in the scope of the running task.
-        let starting = scope.enter(openraft::Raft::new(member, config, network, log, machine.clone())).await;
-        let raft = starting.map_err(|error| match machine.failure() {
-            Some(failure) => RaftOpenError::State(failure),
-            None => RaftOpenError::Start(Box::new(error)),
-        })?;
-        let elections = Elections::new(world.entropy.clone());
-        let parts = EngineParts { scope, raft, machine, member, address, seeds, peers, addresses, elections };
-        Ok(RunningEngine::start(parts, released, ClusterClock::new(world.entropy.number())))
+        let own = OwnMember::start(config.clone(), network.clone(), log).await?;
+        let entropy = world.entropy.clone();
+        Ok(RunningEngine::start(EngineParts { own, config, network, disk, entropy, address, seeds }))
     }
 }
 

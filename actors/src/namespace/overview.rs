@@ -37,6 +37,7 @@ impl NamespaceArguments {
                 silent_ms: progress.and_then(|progress| progress.silent_ms),
                 votes: progress.is_none_or(|progress| progress.votes),
                 differs: differing.contains(&address.node),
+                fault: progress.and_then(|progress| progress.fault),
             }
         };
         leadership.members.iter().copied().map(describe).collect()
@@ -145,10 +146,10 @@ impl NamespaceArguments {
             backups: count(backup_ages().filter(|age_ms| *age_ms < recent_ms).count()),
             backup_age_ms: backup_ages().min(),
             metadata_nodes: count(metadata.len()),
-            metadata_responding: count(metadata.iter().filter(|node| node.responds()).count()),
+            metadata_responding: count(metadata.iter().filter(|node| node.replicates()).count()),
             metadata_troubled: metadata
                 .iter()
-                .filter(|node| !node.responds() || !node.votes || node.differs)
+                .filter(|node| !node.responds() || !node.votes || node.differs || node.fault.is_some())
                 .cloned()
                 .collect(),
             restorable_bytes: totals.removed_bytes,

@@ -131,10 +131,11 @@ fn tables(nodes: &ClusterNodes) -> String {
 }
 
 pub fn role(node: &MetadataNodeInfo) -> &'static str {
-    match (node.leads, node.votes) {
-        (true, _) => "leader",
-        (false, true) => "follower",
-        (false, false) => "catching up",
+    match node.fault {
+        _ if node.leads => "leader",
+        Some(fault) => fault.word(),
+        None if node.votes => "follower",
+        None => "catching up",
     }
 }
 
@@ -176,6 +177,7 @@ pub mod tests {
             silent_ms,
             votes: true,
             differs: false,
+            fault: None,
         }
     }
 

@@ -195,8 +195,10 @@ fn metadata(summary: &ClusterSummary) -> String {
         let name = NodeName::metadata(node.address.node);
         if node.differs {
             text += &format!(
-                "\n{name} has diverged from the other metadata nodes: stop it, empty its data directory, use --join"
+                "\n{name} has diverged from the other metadata nodes: move its data directory aside, use --join"
             );
+        } else if let Some(fault) = node.fault {
+            text += &format!("\n{name}: {}", fault.word());
         } else if node.responds() {
             let percent = node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
             text += &format!("\n{name} is catching up ({percent} %) and has no vote yet");

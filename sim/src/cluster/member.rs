@@ -25,6 +25,13 @@ impl Member {
         Member { machine, identity, settings, node: None }
     }
 
+    /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
+    pub fn duplicate(&self, number: u64) -> Member {
+        let (machine, mut settings) = (self.machine.duplicate(number), self.settings.clone());
+        settings.listen.set_ip(machine.address());
+        Member::new(machine, self.identity.clone(), settings)
+    }
+
     /// Boots the machine and starts the node with the data on its disk. If the node does not start, the machine is
     /// switched off again.
     pub async fn start(&mut self) -> Result<(), dfs_nodes::StartError> {

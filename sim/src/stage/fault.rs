@@ -109,6 +109,11 @@ impl Stage<'_> {
         self.change("snapshot", node, async |cluster, node| cluster.snapshot(node)).await;
     }
 
+    /// Starts a second process of a metadata node at another address, from the data that [`Stage::snapshot`] has saved.
+    pub async fn start_clone(&self, node: Nodes) {
+        self.change("start a clone of", node, async |cluster, node| cluster.start_clone(node).await).await;
+    }
+
     /// From now on, the file systems of these nodes cannot free parts of a file.
     pub async fn keep_holes(&self, nodes: Nodes) {
         let keep = async |cluster: &mut TestCluster, node| {

@@ -191,6 +191,15 @@ impl Stage<'_> {
         self.step(format_args!("{node:?} has kept its log"), is_same).await;
     }
 
+    /// Waits until a metadata node has another log than the one with this number, so that it has lost its vote.
+    pub async fn expect_new_log(&self, node: Nodes, number: u64) {
+        let replaced = async {
+            let found = self.find(node).await?[0];
+            eventually(async || self.log(found, u64::MAX).filter(|log| log.log != number).map(drop)).await
+        };
+        self.step(format_args!("{node:?} begins a new log"), replaced).await;
+    }
+
     /// Returns the durable log of a metadata node, starting with entry `first`.
     fn log(&self, node: NodeName, first: u64) -> Option<StoredLog> {
         inspect::log(&self.cluster().machine(node).ok()?.disk().durable(), first).ok()

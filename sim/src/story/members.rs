@@ -125,6 +125,11 @@ async fn metadata_moves(stage: &Stage<'_>) {
         stage.inject(NewAddress, Metadata(node)).await;
         stage.recover(Metadata(node)).await;
         stage.until_whole().await;
+        // Clients learn the addresses of the members when they search for a leader.
+        let former = stage.inject(Crash, Leader).await;
+        stage.upload(&format!("moved/{node}"), kib(100)).await;
+        stage.recover(former).await;
+        stage.until_whole().await;
         stage.read_back("a").await;
     }
     let former = stage.inject(PowerCut, Leader).await;

@@ -60,7 +60,7 @@ impl KnownDigests {
             let name = NodeName::metadata(*differing);
             tracing::error!(
                 name: "state_differs",
-                "{name} has diverged from the other metadata nodes; start it with an empty data directory and --join"
+                "{name} has diverged from the other metadata nodes; see `dfs-cli status`"
             );
         }
     }

@@ -24,15 +24,15 @@ use std::sync::Arc;
 const MAGIC: [u8; 8] = *b"DFS-BKP\n";
 const FOOTER_BYTES: u64 = 16;
 const ENTRIES: u8 = b'L';
-/// Maximum number of bytes of the snapshot in one page. Pages with log entries are about as large.
+/// Approximate maximum size of a page in bytes. A frame of the snapshot has about half this size.
 const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
 
 impl RaftHandle {
     /// Returns the next part of a backup, or the first part of a new one.
     ///
     /// # Errors
-    /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the backup. Start a new
-    /// one. [`Refusal::NotLeader`] if this node is not the leader.
+    /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the backup, or finds
+    /// them damaged. Start a new one. [`Refusal::NotLeader`] if this node is not the leader.
     pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
         self.check_leadership()?;
         let snapshot = self.engine().machine.current_snapshot();
@@ -52,10 +52,10 @@ impl RaftHandle {
 
     async fn snapshot_page(&self, file: SnapshotFile, position: BackupPosition) -> Result<BackupPage, Refusal> {
         let reading =
-            self.engine().scope.blocking(move || file.read_part(file.header + position.offset, PAGE_BYTES)).await;
+            self.engine().scope.blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4)).await;
         let bytes = reading.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-            tracing::error!(%error, "cannot read the metadata snapshot for a backup");
-            Refusal::Internal
+            self.engine().machine.suspect_snapshot(&error);
+            Refusal::BackupGone
         })?;
         let offset = position.offset + bytes.len() as u64;
         Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
@@ -66,11 +66,11 @@ impl RaftHandle {
             let bytes = [snapshot_bytes.to_le_bytes(), MAGIC].concat();
             return Ok(BackupPage { bytes, next: None });
         }
-        let log = self.engine().log.reader().ok_or(Refusal::Stopping)?;
+        let log = self.own().log.reader().ok_or(Refusal::Stopping)?;
         let read = log.read(position.next, position.end, PAGE_BYTES).await;
         let entries: Vec<LogEntry> = read.map_err(|error| {
-            tracing::error!(%error, "cannot read the Raft log for a backup");
-            Refusal::Internal
+            self.engine().machine.supersede_log(&error);
+            Refusal::BackupGone
         })?;
         // Entries are missing if the log was purged meanwhile.
         let is_complete = (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);

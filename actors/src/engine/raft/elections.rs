@@ -3,10 +3,13 @@
 //! openraft can do this itself, but only with fixed timeouts. On disks whose flushes take as long as the timeout, each
 //! election is interrupted by the next one, and no leader is ever elected. Here, the timeout depends on how long the log
 //! needs for a flush, and doubles after repeated elections without a result. On fast disks it is [`TIMEOUT_MIN`].
+//!
+//! A member that was restored from an older copy votes for candidates that lack what it has forgotten. So members also
+//! compare candidates with the logs that other nodes have reported, and not only with their own.
 
-use super::log_store::LogRelease;
-use super::state_machine::StateMachine;
-use super::types::{MemberId, TypeConfig};
+use super::codec::LogIdForm;
+use super::own_member::OwnMember;
+use super::participation::Participation;
 use dfs_core::backoff::jitter;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Entropy;
@@ -14,6 +17,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Minimum time without a sign of an election or a leader after which a member stands for election.
@@ -30,6 +34,10 @@ const FLUSHES: u32 = 6;
 /// The number of elections without a result before the timeout starts to double. The first ones often fail only because
 /// two members stand at the same time.
 const QUICK_ELECTIONS: u32 = 2;
+/// After a start, the longest log is preferred for this time. A crash can hide that its last entries are committed.
+const PREFERENCE: Duration = Duration::from_secs(3);
+/// Time without a leader after which a member logs why it does not stand for election.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// What this member knows about elections and leaders.
 pub(super) struct Elections {
@@ -47,6 +55,10 @@ struct State {
     started: u32,
     /// A random number that varies the current timeout.
     random: u64,
+    /// The last entry that another node has reported as committed. Every leader needs it.
+    required: Option<LogIdForm>,
+    /// The end of the longest log that was reported around a start, and when the preference for it ends.
+    preferred: Option<(LogIdForm, Instant)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +75,8 @@ impl Elections {
     pub(super) fn new(entropy: Entropy) -> Elections {
         let random = entropy.number();
         let now = Instant::now();
-        let state = State { sign: Sign::Start, at: now, leader_at: now, started: 0, random };
+        let state =
+            State { sign: Sign::Start, at: now, leader_at: now, started: 0, random, required: None, preferred: None };
         Elections { entropy, state: Mutex::new(state) }
     }
 
@@ -71,7 +84,27 @@ impl Elections {
     pub(super) fn heard_leader(&self) {
         let mut state = self.state.lock();
         (state.sign, state.at, state.started) = (Sign::Leader, Instant::now(), 0);
-        state.leader_at = state.at;
+        (state.leader_at, state.preferred) = (state.at, None);
+    }
+
+    /// Starts the first timeout, because this member takes part from now on.
+    pub(super) fn begin(&self) {
+        self.state.lock().at = Instant::now();
+    }
+
+    /// Records that candidates need the entry `committed`, and for a short time also the entry `preferred`.
+    pub(super) fn require(&self, committed: Option<LogIdForm>, preferred: Option<LogIdForm>) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        state.required = state.required.max(committed);
+        let earlier = state.preferred.filter(|(_, until)| *until > now);
+        state.preferred = earlier.max(preferred.map(|last| (last, now + PREFERENCE)));
+    }
+
+    /// Returns true if a member whose log ends with `last` may become the leader, as far as other nodes have reported.
+    pub(super) fn accepts(&self, last: Option<LogIdForm>) -> bool {
+        let state = self.state.lock();
+        let preferred = state.preferred.filter(|(_, until)| *until > Instant::now()).map(|(last, _)| last);
+        last >= state.required.max(preferred)
     }
 
     /// Restarts the timeout, because this member has voted for a candidate or is not a voter.
@@ -108,12 +141,11 @@ impl Elections {
     /// Starts elections when they are due, until Raft stops.
     pub(super) async fn run(
         self: Arc<Self>,
-        raft: openraft::Raft<TypeConfig, StateMachine>,
-        member: MemberId,
-        log: Arc<LogRelease>,
+        OwnMember { id: member, raft, log }: OwnMember,
+        mut participation: watch::Receiver<Participation>,
         lease: Duration,
     ) {
-        loop {
+        while participation.wait_for(|present| *present == Participation::Active).await.is_ok() {
             let due = self.due(log.flush_time(), lease);
             if due > Instant::now() {
                 sleep_until(due).await;
@@ -129,6 +161,13 @@ impl Elections {
                 continue;
             }
             if !votes {
+                self.voted();
+                continue;
+            }
+            if !self.accepts(log.extent().and_then(|log| log.last)) {
+                if self.silence() > EXPLAIN_AFTER {
+                    tracing::warn!("this node cannot lead: another metadata node has committed entries that it lacks");
+                }
                 self.voted();
                 continue;
             }

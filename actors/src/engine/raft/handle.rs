@@ -6,31 +6,37 @@ mod read;
 use super::agreement::KnownDigests;
 use super::clock::ClusterClock;
 use super::elections::Elections;
-use super::log_store::LogRelease;
-use super::members::{self, MemberAddresses};
+use super::introductions::MemberAddresses;
+use super::member_faults::{MemberReports, MemberStalls};
+use super::members;
+use super::network::RaftNetwork;
+use super::own_member::OwnMember;
+use super::participation::Participation;
 use super::pending_write::{PendingWrites, WriteEnd, propose};
 use super::serve::IncomingSnapshots;
 use super::space::FullDisks;
-use super::state::{LogProgress, MemberProgress, RaftState, watch_raft};
+use super::state::{LogProgress, RaftState, watch_raft};
 use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
 use super::{LEASE_MS, RaftFailure, StateView};
 use crate::engine::batcher::{BatchWaits, Batcher};
+use crate::engine::disk::Disk;
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::meta::{Entry, Initialise, LogCommand, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
-use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::time::ClusterTime;
 use dfs_core::token::TokenSecret;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::Leadership;
 use dfs_transport::address::HostAddress;
+use dfs_transport::lock::Mutex;
 use dfs_transport::peers::Peers;
-use dfs_transport::world::{OwnedTask, Scope};
+use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
-use openraft::{Instant as _, RaftMetrics};
+use openraft::{Config, Instant as _, RaftMetrics};
 use read::{Confirmations, WaitingRead};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -53,43 +59,47 @@ const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct RunningEngine {
     pub(super) scope: Scope,
-    pub(super) raft: openraft::Raft<TypeConfig, StateMachine>,
+    /// The member that this process is. It changes when an outdated log is replaced.
+    own: Mutex<OwnMember>,
+    pub(super) participation: watch::Sender<Participation>,
+    pub(super) config: Arc<Config>,
+    pub(super) network: RaftNetwork,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) entropy: Entropy,
     pub(super) machine: StateMachine,
     pub(super) incoming: IncomingSnapshots,
-    member: MemberId,
     pub(super) address: SocketAddr,
     /// Further addresses at which other metadata nodes may be found.
     pub(super) seeds: Vec<HostAddress>,
     pub(super) peers: Peers,
     pub(super) addresses: Arc<MemberAddresses>,
     pub(super) elections: Arc<Elections>,
+    pub(super) reports: MemberReports,
+    pub(super) stalls: MemberStalls,
     pub(super) full_disks: FullDisks,
     pub(super) digests: KnownDigests,
     /// True while this node is initialising a cluster.
     pub(super) initialises: AtomicBool,
     clock: Arc<ClusterClock>,
-    pub(super) log: Arc<LogRelease>,
     writes: PendingWrites,
     proposals: Batcher<(Entry, WriteEnd)>,
     reads: Batcher<WaitingRead>,
     confirmations: Confirmations,
     /// Permits for reads that may take long.
     scans: Arc<Semaphore>,
-    states: watch::Receiver<RaftState>,
-    _tasks: [OwnedTask<()>; 2],
+    pub(super) states: watch::Sender<RaftState>,
+    tasks: Mutex<Option<[OwnedTask<()>; 2]>>,
 }
 
 /// The parts of a new [`RunningEngine`].
 pub(super) struct EngineParts {
-    pub scope: Scope,
-    pub raft: openraft::Raft<TypeConfig, StateMachine>,
-    pub machine: StateMachine,
-    pub member: MemberId,
+    pub own: OwnMember,
+    pub config: Arc<Config>,
+    pub network: RaftNetwork,
+    pub disk: Arc<dyn Disk>,
+    pub entropy: Entropy,
     pub address: SocketAddr,
     pub seeds: Vec<HostAddress>,
-    pub peers: Peers,
-    pub addresses: Arc<MemberAddresses>,
-    pub elections: Elections,
 }
 
 /// A handle to the Raft engine of this metadata node. Clones refer to the same engine.
@@ -112,7 +122,7 @@ pub enum InitialiseError {
     #[error("{} did not respond; start all members, then initialise again on this node", NodeName::metadata(*.0))]
     NoResponse(NodeId),
     /// A member already belongs to a cluster.
-    #[error("{} belongs to a cluster already; start it with an empty data directory", NodeName::metadata(*.0))]
+    #[error("{} belongs to a cluster already; check its address, and keep its data directory", NodeName::metadata(*.0))]
     MemberInUse(NodeId),
     /// Most members have lost their logs since an earlier attempt to initialise this cluster. Start all members with
     /// empty data directories.
@@ -127,40 +137,63 @@ pub enum InitialiseError {
 }
 
 impl RunningEngine {
-    pub(super) fn start(parts: EngineParts, log: LogRelease, clock: ClusterClock) -> RaftHandle {
-        let EngineParts { scope, raft, machine, member, address, seeds, peers, addresses, elections } = parts;
-        let metrics = raft.metrics();
-        let present = RaftState::new(&metrics.borrow_watched(), machine.summary().borrow().clone(), None);
-        let (sender, states) = watch::channel(present);
-        let clock = Arc::new(clock);
-        let watching = watch_raft(metrics, raft.server_metrics(), machine.clone(), clock.clone(), sender);
-        let (elections, log) = (Arc::new(elections), Arc::new(log));
-        let electing = elections.clone().run(raft.clone(), member, log.clone(), Duration::from_millis(LEASE_MS));
-        let tasks = [scope.spawn(watching).owned(), scope.spawn(electing).owned()];
-        RaftHandle(Arc::new(RunningEngine {
+    pub(super) fn start(parts: EngineParts) -> RaftHandle {
+        let EngineParts { own, config, network, disk, entropy, address, seeds } = parts;
+        let RaftNetwork { scope, peers, addresses, machine, .. } = network.clone();
+        let metrics = own.raft.metrics().borrow_watched().clone();
+        let is_alone = metrics.membership_config.nodes().all(|(_, member)| member.address == address);
+        let participation = if is_alone { Participation::Active } else { Participation::Starting };
+        let present = RaftState::new(&metrics, machine.summary().borrow().clone(), None);
+        let engine = RunningEngine {
             proposals: Batcher::new(&scope, PROPOSAL_WAITS),
             reads: Batcher::new(&scope, BatchWaits::BACK_TO_BACK),
+            elections: Arc::new(Elections::new(entropy.clone())),
+            clock: Arc::new(ClusterClock::new(entropy.number())),
+            own: Mutex::new(own.clone()),
+            participation: watch::Sender::new(participation),
             scope,
-            raft,
+            config,
+            network,
+            disk,
+            entropy,
             machine,
             incoming: IncomingSnapshots::default(),
-            member,
             address,
             seeds,
             peers,
             addresses,
-            elections,
+            reports: MemberReports::default(),
+            stalls: MemberStalls::default(),
             full_disks: FullDisks::default(),
             digests: KnownDigests::default(),
             initialises: AtomicBool::new(false),
-            clock,
-            log,
             writes: PendingWrites::default(),
             confirmations: Confirmations::default(),
             scans: Arc::new(Semaphore::new(METADATA_SCANS_MAX)),
-            states,
-            _tasks: tasks,
-        }))
+            states: watch::Sender::new(present),
+            tasks: Mutex::default(),
+        };
+        engine.watch(own);
+        RaftHandle(Arc::new(engine))
+    }
+
+    /// Makes `own` the member of this process. Publishes its state, and starts its elections.
+    pub(super) fn watch(&self, own: OwnMember) {
+        *self.own.lock() = own.clone();
+        let (machine, clock, participation) =
+            (self.machine.clone(), self.clock.clone(), self.participation.subscribe());
+        let (metrics, server) = (own.raft.metrics(), own.raft.server_metrics());
+        let watching = watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
+        let electing = self.elections.clone().run(own, participation, Duration::from_millis(LEASE_MS));
+        let tasks = [self.scope.spawn(watching).owned(), self.scope.spawn(electing).owned()];
+        *self.tasks.lock() = Some(tasks);
+    }
+
+    /// Ends what [`RunningEngine::watch`] has started, so that the end of the member is not the end of the engine.
+    pub(super) fn stop_watching(&self) {
+        let tasks = self.tasks.lock().take();
+        drop(tasks);
+        self.states.send_modify(|state| (state.is_leader, state.leader) = (false, None));
     }
 }
 
@@ -169,8 +202,16 @@ impl RaftHandle {
         &self.0
     }
 
+    pub(super) fn own(&self) -> OwnMember {
+        self.0.own.lock().clone()
+    }
+
+    pub(super) fn raft(&self) -> openraft::Raft<TypeConfig, StateMachine> {
+        self.0.own.lock().raft.clone()
+    }
+
     pub(super) fn member(&self) -> MemberId {
-        self.0.member
+        self.0.own.lock().id
     }
 
     /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
@@ -191,7 +232,7 @@ impl RaftHandle {
         let (write, end) = self.0.writes.join(entry.command.request_digest())?;
         if let Some(end) = end {
             // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
-            let raft = self.0.raft.clone();
+            let raft = self.raft();
             self.0.proposals.add((entry, end), |writes| propose(raft, writes));
         }
         C::outcome(self.result_of(write).await?).ok_or(Refusal::Internal)
@@ -209,7 +250,7 @@ impl RaftHandle {
     fn check_quorum(&self) -> Result<(), Refusal> {
         // While the disks of the other members are busy with entries, they acknowledge these instead of heartbeats.
         let has_quorum = self.0.writes.has_committed_within(QUORUM_SILENCE_MAX)
-            || has_quorum(&self.0.raft.metrics().borrow_watched());
+            || has_quorum(&self.raft().metrics().borrow_watched());
         if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
@@ -229,13 +270,13 @@ impl RaftHandle {
     /// Returns the number of writes that wait for the log, and of jobs that wait to apply entries, each with its name.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
-        [("raft-log", self.0.log.waiting()), ("raft-apply", self.0.machine.waiting())]
+        [("raft-log", self.own().log.waiting()), ("raft-apply", self.0.machine.waiting())]
     }
 
     /// Returns a receiver that is notified whenever the state of the Raft engine changes.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<RaftState> {
-        self.0.states.clone()
+        self.0.states.subscribe()
     }
 
     /// Returns the current state of the Raft engine.
@@ -279,37 +320,10 @@ impl RaftHandle {
         if state.leads() { self.0.clock.read(state.term, state.cluster_time) } else { state.cluster_time }
     }
 
-    /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.
-    #[must_use]
-    pub fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
-        let metrics = self.0.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
-            return BTreeMap::new();
-        };
-        // A node that lost its log has two members until the new one has caught up. Only the new one counts.
-        let mut members: Vec<MemberId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
-        let votes = |id| members::votes(&metrics.committed_membership_config, id);
-        members.sort_by_key(|id| !votes(*id));
-        let progress = members.into_iter().map(|id| {
-            let matched = replication.get(&id).copied().flatten().map(|matched| matched.index);
-            let silence = heartbeats.get(&id).copied().flatten().map(|at| at.elapsed());
-            let silent_ms = silence.map(whole_milliseconds);
-            let votes = votes(id) && (id == self.0.member || !self.0.addresses.has_lost_log(id, silence));
-            let progress = if id == self.0.member {
-                MemberProgress { matched: metrics.last_log_index, silent_ms: Some(0), votes }
-            } else {
-                MemberProgress { matched, silent_ms, votes }
-            };
-            (id.node, progress)
-        });
-        progress.collect()
-    }
-
     /// Returns true if this node has a vote, as far as it knows. A node without a log does not know that it has lost one.
     #[must_use]
     pub fn has_vote(&self) -> bool {
-        members::votes(&self.0.raft.metrics().borrow_watched().committed_membership_config, self.0.member)
+        members::votes(&self.raft().metrics().borrow_watched().committed_membership_config, self.member())
     }
 
     /// Returns the metadata nodes whose metadata differs from that of the others, because of a bug or a defective
@@ -322,7 +336,7 @@ impl RaftHandle {
     /// Returns how far this metadata node's log is written, committed, included in a snapshot, and purged.
     #[must_use]
     pub fn log_progress(&self) -> LogProgress {
-        let metrics = self.0.raft.metrics();
+        let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         LogProgress {
             last: metrics.last_log_index,
@@ -348,15 +362,15 @@ impl RaftHandle {
         if self.is_initialised() {
             return Err(InitialiseError::AlreadyInitialised);
         }
-        if members.get(&self.0.member.node) != Some(&self.0.address) {
+        if members.get(&self.member().node) != Some(&self.0.address) {
             return Err(InitialiseError::NotAMember);
         }
         let nodes = self.identify(&members, INITIALISE_WAIT).await?;
-        match self.0.raft.initialize(nodes.clone()).await {
+        match self.raft().initialize(nodes.clone()).await {
             Ok(()) => {}
             // An earlier attempt may have set only the members. This attempt continues with the first entry.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                let membership = self.0.raft.metrics().borrow_watched().membership_config.clone();
+                let membership = self.raft().metrics().borrow_watched().membership_config.clone();
                 let present = membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
                 if present * 2 <= membership.voter_ids().count() {
                     return Err(InitialiseError::OtherLogs);
@@ -366,7 +380,7 @@ impl RaftHandle {
             Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),
         }
         // If this fails, Raft has stopped, which the next step notices.
-        let _ = self.0.raft.trigger().elect(true).await;
+        let _ = self.raft().trigger().elect(true).await;
         let command = Initialise { cluster, settings, secret };
         self.0.initialises.store(true, Ordering::Relaxed);
         let written = timeout(INITIALISE_WAIT, self.write_first(command)).await;
@@ -409,10 +423,10 @@ impl RaftHandle {
     /// return errors. A [`StateView`] that is still in use keeps the key-value store of the state open.
     pub async fn shutdown(&self) {
         // This fails only if Raft has already stopped.
-        let _ = self.0.raft.shutdown().await;
+        let _ = self.raft().shutdown().await;
         let state = self.0.machine.close();
         let closed = async {
-            while !self.0.log.is_complete() || state.strong_count() > 0 {
+            while !self.own().log.is_complete() || state.strong_count() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -426,7 +440,7 @@ impl RaftHandle {
             Err(_) => Err(Refusal::Stopping),
             Ok(()) if state.leads() => Ok(()),
             Ok(()) => {
-                Err(Refusal::NotLeader { leader: state.leader.filter(|leader| leader.node != self.0.member.node) })
+                Err(Refusal::NotLeader { leader: state.leader.filter(|leader| leader.node != self.member().node) })
             }
         }
     }
@@ -434,7 +448,7 @@ impl RaftHandle {
 
 impl std::fmt::Debug for RaftHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "RaftHandle({})", self.0.member)
+        write!(f, "RaftHandle({})", self.member())
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) use read::{decode_entry, encode_entry};
 pub(super) use recovery::ReadLog;
 
 use super::codec::{CodecError, LogIdForm};
+use super::participation::LogExtent;
 use super::types::{LogEntry, LogId, MemberId, TypeConfig, Vote};
 use crate::engine::disk::Disk;
 use dfs_core::id::NodeId;
@@ -203,6 +204,19 @@ impl LogRelease {
         self.0.upgrade()?.state().vote.map(|vote| vote.leader_id.term)
     }
 
+    /// Returns how far the log reaches, or `None` if it is closed.
+    pub(super) fn extent(&self) -> Option<LogExtent> {
+        let shared = self.0.upgrade()?;
+        let state = shared.state();
+        let committed = state.committed.max(state.purged).max(shared.applied).map(Into::into);
+        Some(LogExtent { vote: state.vote.map(Into::into), last: state.last.map(Into::into), committed })
+    }
+
+    /// Returns true if a flush takes much longer than a slow disk explains.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.0.upgrade().is_some_and(|shared| shared.state().queue.is_overdue())
+    }
+
     /// Returns the number of writes that are not durable yet.
     pub(super) fn waiting(&self) -> usize {
         self.0.upgrade().map_or(0, |shared| shared.state().queue.waiting())
@@ -340,8 +354,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if after < committed {
             tracing::error!(
                 entry = committed.map(|committed| committed.index),
-                "the leader's log contradicts entries that this node has applied; start this node with an empty data \
-                 directory"
+                "the leader's log contradicts entries that this node has applied; keep its data directory, which may \
+                 have the only copy of them"
             );
             return Err(io::Error::other("refused to remove committed entries from the Raft log"));
         }

@@ -7,103 +7,42 @@
 //! A node that moved to another address introduces itself to the others, which then use the new address. The leader also
 //! stores the address in the list of members.
 
+use super::RaftHandle;
 use super::handle::refusal;
 use super::types::{Member, MemberId, StoredMembership};
-use super::wire::{Introduce, Introduction};
-use super::{InitialiseError, RaftHandle};
-use dfs_core::id::{NodeId, NodeName, Role};
+use super::wire::Introduction;
+use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
-use dfs_transport::lock::Mutex;
-use dfs_transport::peers::{ConnectionClass, Destination, Peers};
-use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often the leader checks which members respond, have moved or have caught up.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without a response after which the leader checks whether a member's node has a new log or address. A metadata
 /// node that has received nothing from a leader for this time sends its own address to the others.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The free disk space is checked once in this many checks of the members.
 const SPACE_ROUNDS: u64 = 10;
-/// How long a node with a damaged log waits for a leader. Without one, the node does not start.
-const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// How often a recovery asks whether other metadata nodes run.
-const RUNNING_TRIES: u32 = 2;
-/// Maximum time for a response to an introduction.
-const INTRODUCTION_WAIT: Duration = Duration::from_secs(1);
-
-/// A member that has responded within this time still has its log. Leaders send several heartbeats in this time.
-const LOST_SILENCE_MIN: Duration = Duration::from_millis(250);
-
-/// The addresses at which metadata nodes have introduced themselves.
-///
-/// They override the addresses in the list of members. That list can only be changed by a leader, who has to reach the
-/// members first.
-#[derive(Debug, Default)]
-pub(super) struct MemberAddresses(Mutex<KnownAddresses>);
-
-#[derive(Debug, Default)]
-struct KnownAddresses {
-    /// The address that each member has reported for itself. A node whose log was replaced has an entry for each log.
-    own: BTreeMap<MemberId, SocketAddr>,
-    /// The addresses that other nodes have reported. They may be outdated.
-    reported: BTreeMap<NodeId, SocketAddr>,
-    /// The member that each node was when it last introduced itself, and when that was. The member changes when a node
-    /// loses its log.
-    present: BTreeMap<NodeId, (MemberId, Instant)>,
-}
-
-impl MemberAddresses {
-    /// Returns the address at which a member has introduced itself last.
-    pub(super) fn get(&self, member: MemberId) -> Option<SocketAddr> {
-        self.0.lock().own.get(&member).copied()
-    }
-
-    /// True if the node of a member has introduced itself as another member since the leader last heard from this one:
-    /// the node has lost this member's log. `silence` is the time since the leader last heard from the member.
-    ///
-    /// A member that still responds keeps its log, even if an old disk of the same node runs on another machine.
-    pub(super) fn has_lost_log(&self, member: MemberId, silence: Option<Duration>) -> bool {
-        let introduced = self.0.lock().present.get(&member.node).copied();
-        introduced.is_some_and(|(present, at)| {
-            present != member && silence.is_none_or(|silence| silence > LOST_SILENCE_MIN && silence > at.elapsed())
-        })
-    }
-
-    /// Returns the addresses at which a node may be. `listed` is its address in the list of members.
-    fn candidates(&self, node: NodeId, listed: SocketAddr) -> BTreeSet<SocketAddr> {
-        let known = self.0.lock();
-        let own = known.own.iter().filter(|(member, _)| member.node == node).map(|(_, address)| *address);
-        own.chain([listed]).chain(known.reported.get(&node).copied()).collect()
-    }
-
-    fn learn(&self, introduction: &Introduction) {
-        let mut known = self.0.lock();
-        known.own.insert(introduction.member, introduction.address);
-        known.present.insert(introduction.member.node, (introduction.member, Instant::now()));
-        known.reported.extend(&introduction.others);
-    }
-}
 
 /// A member as the leader sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MemberView {
     pub(super) id: MemberId,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     pub(super) votes: bool,
     pub(super) responds: bool,
     /// False if its node has come back with another log.
-    has_log: bool,
+    pub(super) has_log: bool,
     /// The last log entry that the member has stored.
-    matched: Option<u64>,
+    pub(super) matched: Option<u64>,
+    /// The time since the member last responded.
+    pub(super) silence: Option<Duration>,
 }
 
 /// What the leader does to keep the list of members up to date.
@@ -150,9 +89,15 @@ pub(super) fn votes(committed: &StoredMembership, member: MemberId) -> bool {
 
 impl RaftHandle {
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
-    /// it receives nothing from a leader. Never returns.
+    /// it receives nothing from a leader. Watches this node's log, disk and snapshot. A member of a cluster with other
+    /// nodes takes no part in Raft without this call. Never returns.
     pub async fn watch_members(self) {
-        if !self.is_initialised() {
+        tokio::join!(biased; self.update_members(), self.watch_own_member(), self.engine().machine.watch_snapshot());
+    }
+
+    async fn update_members(&self) {
+        self.finish_start().await;
+        if !self.is_initialised() || self.has_moved() {
             // If this node has lost its log, the leader must not count on its vote any longer.
             self.introduce_to_all().await;
         }
@@ -177,6 +122,12 @@ impl RaftHandle {
         }
     }
 
+    /// Returns true if the list of members has another address for this member.
+    fn has_moved(&self) -> bool {
+        let membership = self.raft().metrics().borrow_watched().membership_config.clone();
+        membership.get_node(&self.member()).is_some_and(|listed| listed.address != self.engine().address)
+    }
+
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
     ///
     /// # Errors
@@ -193,13 +144,13 @@ impl RaftHandle {
             return Err(Refusal::WrongCluster);
         }
         let added = Member { address: found.address };
-        let adding = self.engine().raft.add_learner(found.member, added, false).await;
+        let adding = self.raft().add_learner(found.member, added, false).await;
         adding.map(drop).map_err(|error| refusal(&error))
     }
 
     /// Changes the list of members. Voters that are removed are no longer members.
     async fn change_members(&self, change: ChangeMembers<MemberId, Member>) -> Result<(), Refusal> {
-        let changing = self.engine().raft.change_membership(change, false).await;
+        let changing = self.raft().change_membership(change, false).await;
         changing.map(drop).map_err(|error| refusal(&error))
     }
 
@@ -231,7 +182,7 @@ impl RaftHandle {
         if node == self.member().node {
             let next = voters.iter().filter(|member| member.responds).max_by_key(|member| member.matched);
             if let Some(next) = next {
-                self.engine().raft.trigger().transfer_leader(next.id).await.map_err(|_| Refusal::Stopping)?;
+                self.raft().trigger().transfer_leader(next.id).await.map_err(|_| Refusal::Stopping)?;
             }
             return Err(Refusal::NotLeader { leader: None });
         }
@@ -249,7 +200,7 @@ impl RaftHandle {
     /// Returns the next steps for the members. `last` is the index of the last log entry at the previous check.
     fn next_steps(&self, last: u64) -> Vec<Step> {
         let (present, committed) = {
-            let metrics = self.engine().raft.metrics();
+            let metrics = self.raft().metrics();
             let metrics = metrics.borrow_watched();
             (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
         };
@@ -266,7 +217,7 @@ impl RaftHandle {
 
     /// Returns all members and the index of the last log entry. Returns no members if this node is not the leader.
     pub(super) fn members(&self) -> (Vec<MemberView>, u64) {
-        let metrics = self.engine().raft.metrics();
+        let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
             // No member has this entry. So after an election, none gets a vote before the next check.
@@ -281,23 +232,24 @@ impl RaftHandle {
             responds: *id == self.member() || responds(id),
             has_log: *id == self.member() || !self.engine().addresses.has_lost_log(*id, silence(id)),
             matched: replication.get(id).copied().flatten().map(|matched| matched.index),
+            silence: if *id == self.member() { Some(Duration::ZERO) } else { silence(id) },
         };
         (metrics.membership_config.nodes().map(view).collect(), metrics.last_log_index.unwrap_or(0))
     }
 
     /// Returns the nodes that have votes.
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
-        let metrics = self.engine().raft.metrics();
+        let metrics = self.raft().metrics();
         metrics.borrow_watched().committed_membership_config.voter_ids().map(|voter| voter.node).collect()
     }
 
     async fn take(&self, step: Step) -> Result<(), Refusal> {
-        let membership = self.engine().raft.metrics().borrow_watched().membership_config.clone();
+        let membership = self.raft().metrics().borrow_watched().membership_config.clone();
         match step {
             Step::Complete => self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?,
             Step::Ask(id) => {
                 let Some(member) = membership.get_node(&id).copied() else { return Ok(()) };
-                let Some(found) = self.find(id.node, member.address).await else { return Ok(()) };
+                let Some(found) = self.find(id, member.address).await else { return Ok(()) };
                 if membership.get_node(&found.member).is_none() {
                     self.add_without_vote(&found).await?;
                     let node = NodeName::metadata(id.node);
@@ -321,148 +273,6 @@ impl RaftHandle {
         }
         Ok(())
     }
-
-    /// Introduces this node to all metadata nodes that it knows.
-    pub(super) async fn introduce_to_all(&self) {
-        let membership = self.engine().raft.metrics().borrow_watched().membership_config.clone();
-        let known = membership.nodes().filter(|(id, _)| id.node != self.member().node);
-        let known: Vec<(NodeId, SocketAddr)> = known.map(|(id, member)| (id.node, member.address)).collect();
-        join_all(known.iter().map(|(node, address)| self.find(*node, *address))).await;
-        let configured = self.engine().peers.resolve(&self.engine().seeds).await;
-        let is_new =
-            |other: &SocketAddr| *other != self.engine().address && known.iter().all(|(_, address)| address != other);
-        join_all(configured.into_iter().filter(is_new).map(|address| self.introduce(address, None))).await;
-    }
-
-    /// Introduces this node to another one, and returns the other node's introduction. Tries the address `listed` and
-    /// all others that are known for that node. Returns `None` if it does not respond at any of them.
-    async fn find(&self, node: NodeId, listed: SocketAddr) -> Option<Introduction> {
-        for address in self.engine().addresses.candidates(node, listed) {
-            if let Some(found) = self.introduce(address, Some(node)).await {
-                return Some(found);
-            }
-        }
-        None
-    }
-
-    /// Stores what a node has reported: its address, the addresses of others, whether its disk is nearly full, and the
-    /// digests of its state.
-    fn learn(&self, introduction: &Introduction) {
-        self.engine().addresses.learn(introduction);
-        self.engine().full_disks.learn(introduction.member.node, introduction.nearly_full);
-        let voters = self.voters();
-        self.engine().digests.learn(self.member().node, self.engine().machine.checkpoints(), &voters);
-        self.engine().digests.learn(introduction.member.node, introduction.digests.clone(), &voters);
-    }
-
-    /// Replies to the introduction of another metadata node, which says who and where that node is, with the
-    /// introduction of this one. If the sender is initialising the cluster, but this node was elected as leader, makes
-    /// the sender the leader.
-    pub(super) async fn answer_introduction(&self, introduction: &Introduction) -> Introduction {
-        self.learn(introduction);
-        if self.engine().full_disks.contains(self.member().node) {
-            self.look_at_space().await;
-        }
-        if introduction.initialises && self.is_leader() && !self.is_initialised() {
-            // If this fails, the other node introduces itself again.
-            let _ = self.engine().raft.trigger().transfer_leader(introduction.member).await;
-        }
-        self.introduction()
-    }
-
-    /// Returns how this node introduces itself.
-    pub(super) fn introduction(&self) -> Introduction {
-        let (engine, member) = (self.engine(), self.member());
-        let membership = engine.raft.metrics().borrow_watched().membership_config.clone();
-        let address_of =
-            |(id, listed): (&MemberId, &Member)| (id.node, engine.addresses.get(*id).unwrap_or(listed.address));
-        Introduction {
-            member,
-            address: engine.address,
-            cluster: self.state().cluster,
-            leads: self.check_leadership().is_ok(),
-            initialises: engine.initialises.load(Ordering::Relaxed),
-            nearly_full: engine.full_disks.contains(member.node),
-            digests: engine.machine.checkpoints(),
-            others: membership.nodes().filter(|(id, _)| id.node != member.node).map(address_of).collect(),
-        }
-    }
-
-    /// Introduces this node to the metadata node at `address`, and returns that node's introduction. Returns `None` if it
-    /// does not respond, or if it is not `node`. Any node is accepted if `node` is `None`.
-    async fn introduce(&self, address: SocketAddr, node: Option<NodeId>) -> Option<Introduction> {
-        let to = Destination { address, role: Role::Metadata, node };
-        let request = Introduce(self.introduction());
-        let deadline = Instant::now() + INTRODUCTION_WAIT;
-        let found = self.engine().peers.call(&to, ConnectionClass::Control, &request, deadline).await.ok()?;
-        self.learn(&found);
-        Some(found)
-    }
-
-    /// Asks the nodes of a new cluster who they are, until `wait` has passed.
-    ///
-    /// # Errors
-    /// A node does not respond, or belongs to a cluster already.
-    pub(super) async fn identify(
-        &self,
-        nodes: &BTreeMap<NodeId, SocketAddr>,
-        wait: Duration,
-    ) -> Result<BTreeMap<MemberId, Member>, InitialiseError> {
-        let deadline = Instant::now() + wait;
-        let mut members = BTreeMap::from([(self.member(), Member { address: self.engine().address })]);
-        let mut missing: VecDeque<_> = nodes.iter().filter(|(node, _)| **node != self.member().node).collect();
-        while let Some((node, address)) = missing.pop_front() {
-            match self.introduce(*address, Some(*node)).await {
-                Some(Introduction { cluster: Some(_), .. }) => return Err(InitialiseError::MemberInUse(*node)),
-                Some(Introduction { member, address, .. }) => {
-                    members.insert(member, Member { address });
-                }
-                None if Instant::now() >= deadline => return Err(InitialiseError::NoResponse(*node)),
-                None => {
-                    missing.push_back((node, address));
-                    sleep(Duration::from_millis(100)).await;
-                }
-            }
-        }
-        Ok(members)
-    }
-}
-
-/// Returns the introductions of the metadata nodes that respond at these addresses. Asks each several times.
-pub(super) async fn find_running(
-    peers: &Peers,
-    own: &Introduction,
-    addresses: BTreeSet<SocketAddr>,
-) -> BTreeMap<NodeId, Introduction> {
-    let mut running = BTreeMap::new();
-    for _ in 0..RUNNING_TRIES {
-        for address in &addresses {
-            let to = Destination { address: *address, role: Role::Metadata, node: None };
-            let wait = Instant::now() + INTRODUCTION_WAIT;
-            let found = peers.call(&to, ConnectionClass::Control, &Introduce(own.clone()), wait).await;
-            running.extend(found.ok().map(|found| (found.member.node, found)));
-        }
-        sleep(CHECK_INTERVAL).await;
-    }
-    running
-}
-
-/// Waits until one of the metadata nodes at `addresses` leads, and a majority of the others responds to it. Returns false
-/// if that takes too long.
-pub(super) async fn wait_for_leader(peers: &Peers, own: &Introduction, addresses: &[SocketAddr]) -> bool {
-    let deadline = Instant::now() + LEADER_WAIT;
-    while Instant::now() < deadline {
-        for address in addresses {
-            let to = Destination { address: *address, role: Role::Metadata, node: None };
-            let wait = Instant::now() + INTRODUCTION_WAIT;
-            let found = peers.call(&to, ConnectionClass::Control, &Introduce(own.clone()), wait).await;
-            if found.is_ok_and(|found| found.leads) {
-                return true;
-            }
-        }
-        sleep(CHECK_INTERVAL).await;
-    }
-    false
 }
 
 #[cfg(test)]
@@ -473,7 +283,8 @@ mod tests {
 
     fn member(node: u64, log: u64) -> MemberView {
         let id = MemberId { node: NodeId(node), log };
-        MemberView { id, address: address(node), votes: true, responds: true, has_log: true, matched: Some(LAST) }
+        let (matched, silence) = (Some(LAST), None);
+        MemberView { id, address: address(node), votes: true, responds: true, has_log: true, matched, silence }
     }
 
     fn address(number: u64) -> SocketAddr {

@@ -7,24 +7,28 @@
 
 mod stream;
 
-use super::members::MemberAddresses;
+use super::introductions::MemberAddresses;
 use super::snapshot::SnapshotFile;
+use super::state_machine::StateMachine;
 use super::types::{Member, MemberId, TypeConfig, Vote};
-use super::wire::{Append, AskPreVote, AskVote, InstallSnapshot, TransferLeadership};
+use super::wire::{Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership};
 use dfs_core::id::Role;
 use dfs_core::wire::Request;
 use dfs_transport::exchange::CallError;
+use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::Scope;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream};
+use openraft::RaftMetrics;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::type_config::alias::SnapshotOf;
+use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -39,17 +43,32 @@ const SNAPSHOT_STEP: Duration = Duration::from_secs(10);
 pub(super) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Creates a client for each of the other metadata nodes.
+#[derive(Clone)]
 pub(super) struct RaftNetwork {
     pub(super) scope: Scope,
     pub(super) peers: Peers,
     pub(super) addresses: Arc<MemberAddresses>,
+    pub(super) machine: StateMachine,
+    /// What the running openraft reports. `None` until it has started.
+    pub(super) metrics: Arc<Mutex<Option<MetricsReceiver>>>,
 }
+
+type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 impl RaftNetwork {
     fn client(&self, target: MemberId, member: &Member, heartbeat: bool) -> MemberClient {
         let to = Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
-        let (scope, peers, addresses) = (self.scope.clone(), self.peers.clone(), self.addresses.clone());
-        MemberClient { scope, peers, addresses, to, member: target, heartbeat }
+        MemberClient { network: self.clone(), to, member: target, heartbeat }
+    }
+
+    /// Returns the request that opens a stream of entries from the leader of `term` to a member.
+    fn stream_request(&self, to: MemberId, term: u64) -> StreamAppends {
+        let metrics = self.metrics.lock().clone();
+        let acknowledged = metrics.and_then(|metrics| {
+            let metrics = metrics.borrow_watched();
+            *metrics.replication.as_ref().filter(|_| metrics.current_term == term)?.get(&to)?
+        });
+        StreamAppends { to, term, acknowledged: acknowledged.map(Into::into) }
     }
 }
 
@@ -67,9 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 
 /// Sends Raft requests to one metadata node.
 pub(super) struct MemberClient {
-    scope: Scope,
-    peers: Peers,
-    addresses: Arc<MemberAddresses>,
+    network: RaftNetwork,
     to: Destination,
     member: MemberId,
     /// True if the client sends only heartbeats. Each is a single call, while log entries are sent on a stream.
@@ -80,12 +97,16 @@ impl MemberClient {
     async fn call<R: Request>(&mut self, request: &R, wait: Duration) -> Result<R::Reply, RPCError<TypeConfig>> {
         let deadline = Instant::now() + wait;
         self.find();
-        self.peers.call(&self.to, ConnectionClass::Control, request, deadline).await.map_err(|error| rpc_error(&error))
+        self.network
+            .peers
+            .call(&self.to, ConnectionClass::Control, request, deadline)
+            .await
+            .map_err(|error| rpc_error(&error))
     }
 
     /// Uses the node's new address if it has moved.
     fn find(&mut self) {
-        if let Some(address) = self.addresses.get(self.member) {
+        if let Some(address) = self.network.addresses.get(self.member) {
             self.to.address = address;
         }
     }
@@ -101,13 +122,13 @@ impl MemberClient {
         let deadline = Instant::now() + SNAPSHOT_STEP;
         self.find();
         let mut exchange =
-            self.peers.open(&self.to, ConnectionClass::Bulk, &announce, deadline).await.map_err(failed)?;
+            self.network.peers.open(&self.to, ConnectionClass::Bulk, &announce, deadline).await.map_err(failed)?;
         let mut offset = 0;
         while offset < snapshot.length {
             let source = snapshot.clone();
-            let reading = self.scope.blocking(move || source.read_part(offset, SNAPSHOT_CHUNK_BYTES));
+            let reading = self.network.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
             let chunk = reading.await.map_err(io::Error::from).flatten().map_err(|error| {
-                tracing::error!(%error, "cannot read the metadata snapshot");
+                self.network.machine.suspect_snapshot(&error);
                 StreamingError::Network(NetworkError::new(&error))
             })?;
             offset += chunk.len() as u64;
@@ -159,7 +180,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
             return stream_append_sequential(self, requests, option);
         }
         self.find();
-        Box::pin(stream::append(&self.scope, &self.peers, &self.to, self.member, requests))
+        Box::pin(stream::append(&self.network, &self.to, self.member, requests))
     }
 
     async fn vote(

@@ -12,7 +12,7 @@ use super::log_store::{LogOpenError, LogStore, ReadLog};
 use super::state_machine::{self, StateMachine};
 use super::types::{LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
 use super::wire::Introduction;
-use super::{RaftOpenError, members, open_directory};
+use super::{RaftOpenError, introductions, open_directory};
 use crate::engine::disk::{Disk, DiskFile};
 use crate::engine::key_value::KeyValueStores;
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
@@ -267,7 +267,7 @@ impl RecoverRaft<'_> {
         let configured = self.peers.resolve(&self.seeds).await;
         let addresses = addresses.into_iter().chain(configured).filter(|other| *other != self.address);
         let own = Introduction::without_log(self.node, self.address);
-        let mut running = members::find_running(&self.peers, &own, addresses.collect()).await;
+        let mut running = introductions::find_running(&self.peers, &own, addresses.collect()).await;
         running.remove(&self.node);
         if let Some(other) = running.values().find(|other| other.cluster.is_some()) {
             return Err(RecoveryError::OtherRuns(other.member.node));

@@ -2,11 +2,13 @@
 //!
 //! Only metadata nodes are served, and none can act for another one: the vote in a request must belong to the node in
 //! the sender's certificate. The request must also name this member, which includes its log. A node that lost its log
-//! therefore refuses to vote or to acknowledge entries in place of its former self.
+//! therefore refuses to vote or to acknowledge entries in place of its former self. So does a node whose log turns out to
+//! be an older copy: see [`participation`](super::participation).
 
 use super::RaftHandle;
-use super::codec::VoteForm;
+use super::codec::{LogIdForm, VoteForm};
 use super::network::SNAPSHOT_CHUNK_BYTES;
+use super::own_member::OwnMember;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{MemberId, TypeConfig};
@@ -22,6 +24,7 @@ use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf};
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
+use std::future::ready;
 use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::time::Duration;
@@ -63,29 +66,35 @@ impl RaftHandle {
                 )
                 .await;
             }
-            ShowTerm::METHOD => match (inbound.decode(), self.engine().log.term()) {
-                (Ok(ShowTerm { to }), Some(term)) if to == self.member() => reply(inbound.exchange, &term).await,
-                (Ok(_), _) => refuse(inbound.exchange, Refusal::NotPermitted).await,
-                (Err(refusal), _) => refuse(inbound.exchange, refusal).await,
-            },
-            StreamAppends::METHOD => match inbound.decode::<StreamAppends>() {
-                Ok(StreamAppends { to }) if to == self.member() => {
-                    Box::pin(self.append_all(inbound.into_exchange(), peer)).await
-                }
-                Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
+            ShowTerm::METHOD => match self.admitted(inbound.decode(), |show: &ShowTerm| show.to).await {
+                Ok((own, _)) => match own.log.term() {
+                    Some(term) => reply(inbound.exchange, &term).await,
+                    None => refuse(inbound.exchange, Refusal::NotPermitted).await,
+                },
                 Err(refusal) => refuse(inbound.exchange, refusal).await,
             },
-            InstallSnapshot::METHOD => match inbound.decode::<InstallSnapshot>() {
-                Ok(announced) if (announced.vote.node.node, announced.to) == (peer, self.member()) => {
-                    let mut exchange = inbound.into_exchange();
-                    match Box::pin(self.receive_snapshot(announced, &mut exchange)).await {
-                        Ok(answer) => reply(exchange, &answer).await,
-                        Err(refusal) => refuse(exchange, refusal).await,
+            StreamAppends::METHOD => {
+                let admitted = self.admitted(inbound.decode(), |stream: &StreamAppends| stream.to).await;
+                let checked = admitted
+                    .and_then(|(own, stream)| self.check_memory(&own, stream.term, stream.acknowledged).map(|()| own));
+                match checked {
+                    Ok(own) => Box::pin(self.append_all(own, inbound.into_exchange(), peer)).await,
+                    Err(refusal) => refuse(inbound.exchange, refusal).await,
+                }
+            }
+            InstallSnapshot::METHOD => {
+                match self.admitted(inbound.decode(), |announced: &InstallSnapshot| announced.to).await {
+                    Ok((own, announced)) if announced.vote.node.node == peer => {
+                        let mut exchange = inbound.into_exchange();
+                        match Box::pin(self.receive_snapshot(own, announced, &mut exchange)).await {
+                            Ok(answer) => reply(exchange, &answer).await,
+                            Err(refusal) => refuse(exchange, refusal).await,
+                        }
                     }
+                    Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
+                    Err(refusal) => refuse(inbound.exchange, refusal).await,
                 }
-                Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
-                Err(refusal) => refuse(inbound.exchange, refusal).await,
-            },
+            }
             Introduce::METHOD => match inbound.decode::<Introduce>() {
                 Ok(Introduce(introduction)) if introduction.member.node == peer => {
                     let answer = self.answer_introduction(&introduction).await;
@@ -98,6 +107,17 @@ impl RaftHandle {
         }
     }
 
+    /// Returns a request with the member that serves it. `receiver` returns the member that the request is for.
+    async fn admitted<R>(
+        &self,
+        request: Result<R, Refusal>,
+        receiver: impl FnOnce(&R) -> MemberId,
+    ) -> Result<(OwnMember, R), Refusal> {
+        let request = request?;
+        let to = receiver(&request);
+        Ok((self.admit(to).await?, request))
+    }
+
     /// Serves a request that has a single response. `parties` returns the vote and the receiver in the request, and `act`
     /// executes the request.
     async fn answer<R: Request>(
@@ -105,13 +125,11 @@ impl RaftHandle {
         inbound: InboundRequest,
         peer: NodeId,
         parties: impl Fn(&R) -> (VoteForm, MemberId),
-        act: impl AsyncFnOnce(&Self, R) -> Result<R::Reply, Refusal>,
+        act: impl AsyncFnOnce(&Self, OwnMember, R) -> Result<R::Reply, Refusal>,
     ) {
-        let answer = match inbound.decode::<R>() {
-            Ok(request) => match parties(&request) {
-                (vote, to) if vote.node.node == peer && to == self.member() => Box::pin(act(self, request)).await,
-                _ => Err(Refusal::NotPermitted),
-            },
+        let answer = match self.admitted(inbound.decode::<R>(), |request| parties(request).1).await {
+            Ok((own, request)) if parties(&request).0.node.node == peer => Box::pin(act(self, own, request)).await,
+            Ok(_) => Err(Refusal::NotPermitted),
             Err(refusal) => Err(refusal),
         };
         match answer {
@@ -120,30 +138,46 @@ impl RaftHandle {
         }
     }
 
-    async fn vote(&self, ask: AskVote) -> Result<VoteAnswer, Refusal> {
-        let response = self.engine().raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
+    async fn vote(&self, own: OwnMember, ask: AskVote) -> Result<VoteAnswer, Refusal> {
+        self.check_candidate(&ask)?;
+        let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
         if response.vote_granted {
             self.engine().elections.voted();
         }
         Ok(response.into())
     }
 
-    async fn pre_vote(&self, ask: AskPreVote) -> Result<VoteAnswer, Refusal> {
-        self.engine().raft.pre_vote(ask.0.into()).await.map(VoteAnswer::from).map_err(|_| Refusal::Stopping)
+    async fn pre_vote(&self, own: OwnMember, ask: AskPreVote) -> Result<VoteAnswer, Refusal> {
+        self.check_candidate(&ask.0)?;
+        own.raft.pre_vote(ask.0.into()).await.map(VoteAnswer::from).map_err(|_| Refusal::Stopping)
     }
 
-    async fn append(&self, append: Append) -> Result<AppendAnswer, Refusal> {
+    /// Refuses a candidate that lacks entries which other nodes have reported. This node's own log may have lost them.
+    fn check_candidate(&self, ask: &AskVote) -> Result<(), Refusal> {
+        if self.engine().elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
+    }
+
+    /// Refuses a request whose leader lacks entries that are committed here, or if this node no longer takes part.
+    fn check_append(&self, own: &OwnMember, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
+        let entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        self.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
+    }
+
+    /// Serves a heartbeat.
+    async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
+        self.check_memory(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> = append.try_into().map_err(|_| Refusal::Malformed)?;
+        self.check_append(&own, &request)?;
         let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
-        let response = self.engine().raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
+        let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.engine().elections.heard_leader();
         }
         Ok(response.into_stream_result(previous, last.or(previous)).into())
     }
 
-    async fn take_leadership(&self, transfer: TransferLeadership) -> Result<(), Refusal> {
-        match self.engine().raft.handle_transfer_leader(transfer.into()).await {
+    async fn take_leadership(&self, own: OwnMember, transfer: TransferLeadership) -> Result<(), Refusal> {
+        match own.raft.handle_transfer_leader(transfer.into()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Refusal::Unavailable),
             Err(_) => Err(Refusal::Stopping),
@@ -152,9 +186,11 @@ impl RaftHandle {
 
     /// Serves a stream of requests to append entries. Responses are sent in order, and later requests may arrive before
     /// them.
-    async fn append_all(&self, exchange: Exchange, peer: NodeId) {
+    async fn append_all(&self, own: OwnMember, exchange: Exchange, peer: NodeId) {
         let (mut send, receive) = exchange.into_split();
-        let mut answers = pin!(self.engine().raft.stream_append(appends(receive, peer)));
+        let (handle, member) = (self.clone(), own.clone());
+        let is_accepted = move |request: &_| ready(handle.check_append(&member, request).is_ok());
+        let mut answers = pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
         while let Some(Ok(answer)) = answers.next().await {
             if answer.is_ok() {
                 self.engine().elections.heard_leader();
@@ -170,6 +206,7 @@ impl RaftHandle {
 
     async fn receive_snapshot(
         &self,
+        own: OwnMember,
         announced: InstallSnapshot,
         exchange: &mut Exchange,
     ) -> Result<SnapshotAnswer, Refusal> {
@@ -185,14 +222,23 @@ impl RaftHandle {
             _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
             file = incoming.receive(announced.length, exchange) => file?,
         };
-        let verified = file.clone();
-        let checking = engine.scope.blocking(move || verified.verify()).await;
-        let meta = checking.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-            tracing::warn!(%error, "the leader sent a damaged snapshot");
+        let (verified, applied) = (file.clone(), engine.machine.applied_position());
+        let checking = engine.scope.blocking(move || -> io::Result<_> {
+            let meta = verified.verify()?;
+            // The snapshot replaces the state only if it is newer.
+            let replaced = applied.filter(|applied| Some(applied.index) < meta.last_log_id.map(|last| last.index));
+            Ok((meta, replaced.map_or(Ok(true), |replaced| verified.has_position(replaced.position))?))
+        });
+        let (meta, has_own_state) = checking.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+            tracing::warn!(%error, "the snapshot of the leader is damaged after it was written to this node's disk");
             Refusal::ChecksumMismatch
         })?;
+        if !has_own_state {
+            self.keep_lost_entries();
+        }
+        self.check_leader(&own, announced.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
         let snapshot = openraft::Snapshot { meta, snapshot: file };
-        let installing = engine.raft.install_full_snapshot(announced.vote.into(), snapshot).await;
+        let installing = own.raft.install_full_snapshot(announced.vote.into(), snapshot).await;
         Ok(SnapshotAnswer { vote: installing.map_err(|_| Refusal::Stopping)?.vote.into() })
     }
 }

@@ -8,12 +8,14 @@
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::engine::disk::{Disk, DiskFile};
-use crate::engine::key_value::{KeyValueView, Pair, Pairs};
+use crate::engine::key_value::{KeyValueError, KeyValueView, Pair, Pairs};
 use dfs_core::checksum::{crc32c, crc32c_append};
-use dfs_core::meta::SECRET_KEY;
+use dfs_core::meta::{self, SECRET_KEY, StateError, StateReader};
+use dfs_core::position::LogPosition;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 /// The first key that the Raft engine uses for its own data. A snapshot contains only the keys before this one.
@@ -186,11 +188,28 @@ impl SnapshotFile {
         Ok(position.meta())
     }
 
+    /// Returns true if the state in the snapshot has all log entries up to `position`.
+    pub(super) fn has_position(&self, position: LogPosition) -> io::Result<bool> {
+        meta::has_position(self, position).map_err(io::Error::other)
+    }
+
     /// Reads up to `bytes_max` bytes at `offset`, without interpreting them.
     pub(super) fn read_part(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
         self.read_exactly(offset, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Returns the bytes of whole frames from `offset` on, and checks them. Stops after `bytes_min` bytes, or at the end.
+    pub(super) fn read_frames(&self, offset: u64, bytes_min: usize) -> io::Result<Vec<u8>> {
+        let (mut bytes, mut offset) = (Vec::new(), offset);
+        while bytes.len() < bytes_min && offset < self.length {
+            let (kind, payload, next) = self.frame_at(offset)?;
+            bytes.extend(frame_header(kind, &payload)?);
+            bytes.extend(payload);
+            offset = next;
+        }
         Ok(bytes)
     }
 
@@ -218,6 +237,25 @@ impl SnapshotFile {
             read if read == buffer.len() => Ok(()),
             _ => Err(CodecError::Damaged.into()),
         }
+    }
+}
+
+/// Each call reads the whole file.
+impl StateReader for SnapshotFile {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(self.scan(Bound::Included(key), Bound::Included(key), 1)?.pop().map(|(_, value)| value))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        let mut found = Pairs::new();
+        let is_wanted = |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
+        let read = self.pages(|pairs| {
+            let missing = limit - found.len();
+            found.extend(pairs.into_iter().filter(is_wanted).take(missing));
+            Ok(())
+        });
+        read.map_err(KeyValueError::Io)?;
+        Ok(found)
     }
 }
 

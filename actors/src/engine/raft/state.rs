@@ -2,12 +2,14 @@
 
 use super::RaftFailure;
 use super::clock::ClusterClock;
+use super::participation::Participation;
 use super::state_machine::{StateMachine, StateSummary};
 use super::types::{MemberId, StoredMembership, TypeConfig};
 use dfs_core::id::ClusterIdentity;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::MemberFault;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
@@ -49,6 +51,8 @@ pub struct MemberProgress {
     pub silent_ms: Option<u64>,
     /// True if the metadata node has a vote. A node that lost its log gets its vote back when it has caught up.
     pub votes: bool,
+    /// What is wrong with the metadata node, apart from silence.
+    pub fault: Option<MemberFault>,
 }
 
 /// How far this metadata node's Raft log is written, committed, included in a snapshot, and purged.
@@ -120,6 +124,7 @@ pub(super) async fn watch_raft(
     mut server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     machine: StateMachine,
     clock: Arc<ClusterClock>,
+    mut participation: watch::Receiver<Participation>,
     states: watch::Sender<RaftState>,
 ) {
     let mut summaries = machine.summary();
@@ -137,6 +142,10 @@ pub(super) async fn watch_raft(
         if !running && state.running.is_ok() {
             state.running = Err(machine.failure().unwrap_or(RaftFailure::Stopped));
         }
+        // openraft gets no messages then, or waits for the disk. What it reports is outdated.
+        if !participation.borrow_and_update().is_usable() {
+            (state.is_leader, state.leader) = (false, None);
+        }
         if state.leads() {
             // Starts the clock when the term begins, not with the first write.
             clock.read(state.term, state.cluster_time);
@@ -149,6 +158,7 @@ pub(super) async fn watch_raft(
             changed = server.changed() => running = changed.is_ok(),
             // This cannot fail, because this task holds the machine and thus the sender.
             _ = summaries.changed() => {}
+            Ok(()) = participation.changed() => {}
         }
     }
 }

@@ -18,6 +18,7 @@
 
 mod install;
 mod recovery;
+mod snapshot_check;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use super::codec::{self, EntryForm, LogIdForm, StoredMembershipForm};
 use super::snapshot::{SnapshotFile, SnapshotWriter, StatePosition, state_pages};
 use super::types::{Applied, LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use super::view::{StateView, StoreView};
+use super::wire::AppliedPosition;
 use crate::engine::disk::Disk;
 use crate::engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
 use dfs_core::id::ClusterIdentity;
@@ -40,6 +42,7 @@ use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Lane, Scope};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use snapshot_check::SnapshotRequests;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -95,6 +98,9 @@ struct Shared {
     /// Stores that a snapshot has replaced, but that are still being read.
     retired: Mutex<Vec<Arc<StateStore>>>,
     snapshot: Mutex<Option<CurrentSnapshot>>,
+    /// Held while the snapshot file is replaced. This waits for the disk, so only worker threads take it.
+    replacing: Mutex<()>,
+    requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
     checkpoints: Mutex<Checkpoints>,
     /// The number of the next temporary file.
@@ -148,6 +154,12 @@ impl StateMachine {
     /// Returns how far the history of the metadata has come.
     pub(super) fn history(&self) -> HistoryProgress {
         self.0.summary.borrow().history
+    }
+
+    /// Returns the last applied log entry, or `None` if there is none.
+    pub(super) fn applied_position(&self) -> Option<AppliedPosition> {
+        let summary = self.0.summary.borrow();
+        Some(AppliedPosition { index: summary.applied?, position: summary.history.position })
     }
 
     /// Returns the number of jobs that wait for the worker thread.
@@ -412,10 +424,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
             let path = machine.temporary();
             let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
-            let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
-            state_pages(view, |page| writer.page(page))?;
-            let file = writer.finish()?;
-            file.verify()?;
+            let write = || -> io::Result<SnapshotFile> {
+                let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
+                state_pages(view, |page| writer.page(page))?;
+                let file = writer.finish()?;
+                file.verify().map(|_| file)
+            };
+            // If the removal fails too, the next start removes the file.
+            let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
             machine.keep_snapshot(&path, CurrentSnapshot { position, file })
         });
         let snapshot = building.await??;

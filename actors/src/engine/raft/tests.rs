@@ -1,6 +1,7 @@
 mod agreement;
 mod derived_state;
 mod members;
+mod older_copy;
 mod reads;
 mod recovery;
 
@@ -271,7 +272,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
         cluster.write(register(node)).await;
     }
     for node in cluster.nodes.values() {
-        let raft = &node.raft.engine().raft;
+        let raft = &node.raft.raft();
         let applied = node.raft.state().applied;
         raft.trigger().snapshot().await.unwrap();
         let metrics = raft.metrics();
@@ -287,7 +288,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     cluster.write(register(301)).await;
     cluster.wait_for_equal_states().await;
     assert_eq!(registered(cluster.node(late.0)), 301);
-    let installed = cluster.node(late.0).engine().raft.metrics().borrow_watched().snapshot;
+    let installed = cluster.node(late.0).raft().metrics().borrow_watched().snapshot;
     assert!(installed.is_some(), "it came as a snapshot");
     // The node continues from the snapshot after another restart.
     let address = cluster.kill(late).await;

@@ -5,9 +5,11 @@
 
 use super::agreement::Checkpoints;
 use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
+use super::participation::{LogExtent, Participation};
 use super::types::{LogId, MemberId, TypeConfig, Vote};
 use dfs_core::id::{ClusterIdentity, NodeId};
 use dfs_core::meta::Entry;
+use dfs_core::position::LogPosition;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -42,7 +44,8 @@ pub(super) struct VoteAnswer {
 pub(super) struct Append<E = Entry> {
     pub to: MemberId,
     pub vote: VoteForm,
-    previous: Option<LogIdForm>,
+    /// The entry before `entries`. In a heartbeat, the last entry that the receiver has acknowledged.
+    pub previous: Option<LogIdForm>,
     committed: Option<LogIdForm>,
     entries: Vec<EntryForm<E>>,
 }
@@ -62,6 +65,10 @@ pub(super) enum AppendAnswer {
 #[derive(Serialize, Deserialize)]
 pub(super) struct StreamAppends {
     pub to: MemberId,
+    /// The sender's term.
+    pub term: u64,
+    /// The last entry that the receiver has acknowledged in this term.
+    pub acknowledged: Option<LogIdForm>,
 }
 
 /// Announces a snapshot file of `length` bytes. The content of the file follows as payload.
@@ -105,6 +112,14 @@ pub(super) struct Introduction {
     pub address: SocketAddr,
     /// The cluster that the sender belongs to, or `None` if it does not know one.
     pub cluster: Option<ClusterIdentity>,
+    /// Whether the sender takes part in Raft.
+    pub participation: Participation,
+    /// How far the sender's log reaches.
+    pub log: LogExtent,
+    /// How far the sender's state has come. `None` if it has applied no entry.
+    pub state: Option<AppliedPosition>,
+    /// True in a response if the two nodes have applied different entries. The node that has applied more can tell.
+    pub diverges: bool,
     /// True if the sender leads, and a majority of the members responds to it.
     pub leads: bool,
     /// True if the sender is initialising a new cluster.
@@ -117,13 +132,36 @@ pub(super) struct Introduction {
     pub others: BTreeMap<NodeId, SocketAddr>,
 }
 
+/// The last log entry that a state has applied.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct AppliedPosition {
+    pub index: u64,
+    /// Identifies the entries up to `index`. Their terms do not, if an older copy of a node has voted twice in a term.
+    pub position: LogPosition,
+}
+
 impl Introduction {
     /// Introduces a node that has no usable log yet.
     pub(super) fn without_log(node: NodeId, address: SocketAddr) -> Introduction {
         let member = MemberId { node, log: 0 };
         let (leads, initialises, nearly_full) = (false, false, false);
         let (digests, others) = (Checkpoints::new(), BTreeMap::new());
-        Introduction { member, address, cluster: None, leads, initialises, nearly_full, digests, others }
+        let (state, diverges) = (None, false);
+        let (participation, log) = (Participation::Outdated, LogExtent::default());
+        Introduction {
+            member,
+            address,
+            cluster: None,
+            participation,
+            log,
+            state,
+            diverges,
+            leads,
+            initialises,
+            nearly_full,
+            digests,
+            others,
+        }
     }
 }
 

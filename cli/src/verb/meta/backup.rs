@@ -12,6 +12,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::sleep;
 
 const EXAMPLES: &str = "\
 Example:
@@ -21,6 +23,8 @@ The backup contains the names of all files and where their chunks are, but not t
 
 /// How often a backup starts again because the metadata leader has changed or has written a new snapshot.
 const TRIES_MAX: u32 = 5;
+/// Pause before a backup starts again. The leader may be replacing a damaged snapshot.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -48,12 +52,15 @@ impl BackupArgs {
                             note(format_args!("wrote {} to {}", ByteCount(bytes), self.file.display()));
                             return Ok(());
                         }
-                        Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {}
+                        Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {
+                            sleep(RETRY_PAUSE).await
+                        }
                         Err(BackupError::Cluster(error)) => return Err(error.into()),
                         Err(BackupError::File(cause)) => return Err(unwritable(cause)),
                     }
                 }
-                let text = "the metadata leader changed again and again during the backup; try again later";
+                let text =
+                    "the metadata leader or its snapshot changed again and again during the backup; try again later";
                 Err(Failure::new(Exit::Unavailable, text))
             },
         )

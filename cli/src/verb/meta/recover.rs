@@ -119,6 +119,9 @@ fn report(recovered: &RecoveredState, node: NodeName) {
     let others: Vec<String> = others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
     note(format_args!("now start {node}"));
     if !others.is_empty() {
-        note(format_args!("then start {} with empty data directories and --join", others.join(" and ")));
+        note(format_args!(
+            "then start {} with --join; move their old data aside first, and keep it",
+            others.join(" and ")
+        ));
     }
 }

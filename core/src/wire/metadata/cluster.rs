@@ -94,6 +94,48 @@ pub struct MetadataNodeInfo {
     pub votes: bool,
     /// True if the metadata of this node differs from that of the others, because of a bug or a defective machine.
     pub differs: bool,
+    /// What else is wrong with this node, apart from silence.
+    pub fault: Option<MemberFault>,
+}
+
+/// What is wrong with a metadata node that runs. The `Display` form follows the name of the node in a sentence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberFault {
+    /// An fsync of its Raft log does not return.
+    DiskHangs,
+    /// It responds to the leader, but its durable log does not grow.
+    Stalled,
+    /// It has committed log entries that the leader lacks, and keeps them.
+    HasLostEntries,
+    /// A second process with the same node number runs at this address, without a vote.
+    RunsTwice(SocketAddr),
+}
+
+impl MemberFault {
+    /// Returns the name of the fault in tables and in JSON.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            MemberFault::DiskHangs => "disk hangs",
+            MemberFault::Stalled => "stalled",
+            MemberFault::HasLostEntries => "has lost entries",
+            MemberFault::RunsTwice(_) => "runs twice",
+        }
+    }
+}
+
+impl fmt::Display for MemberFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MemberFault::DiskHangs => f.write_str("cannot store log entries: its disk hangs"),
+            MemberFault::Stalled => f.write_str("responds, but stores no log entries; see its log"),
+            MemberFault::HasLostEntries => f.write_str(
+                "has committed changes that the leader lacks, and may have their only copy; keep its data directory, \
+                 and see `dfs-cli meta recover --help`",
+            ),
+            MemberFault::RunsTwice(address) => write!(f, "runs twice; the process at {address} has no vote: stop it"),
+        }
+    }
 }
 
 /// A metadata node counts as responding if it has acknowledged the leader within this many milliseconds.
@@ -104,6 +146,12 @@ impl MetadataNodeInfo {
     #[must_use]
     pub fn responds(&self) -> bool {
         self.leads || self.silent_ms.is_some_and(|silent| silent < RESPONDING_MS)
+    }
+
+    /// Returns true if the node responds, and stores the log entries that it receives.
+    #[must_use]
+    pub fn replicates(&self) -> bool {
+        self.responds() && matches!(self.fault, None | Some(MemberFault::RunsTwice(_)))
     }
 }
 
@@ -244,9 +292,9 @@ pub struct ClusterSummary {
     pub backup_age_ms: Option<u64>,
     /// Number of metadata nodes in the cluster.
     pub metadata_nodes: u32,
-    /// Number of metadata nodes that acknowledged the leader within the last two seconds, including the leader itself.
+    /// Number of metadata nodes that respond and store log entries, including the leader itself.
     pub metadata_responding: u32,
-    /// The metadata nodes that do not respond or have no vote.
+    /// The metadata nodes that do not respond, have no vote, or have another fault.
     pub metadata_troubled: Vec<MetadataNodeInfo>,
     /// Total size of the deleted and replaced files that can be restored, in bytes and without replication.
     pub restorable_bytes: u64,
@@ -379,6 +427,8 @@ pub struct NodeDescription {
     /// True if a metadata node has a vote. A node whose disk was replaced has none until it has caught up. `None` for
     /// storage nodes.
     pub votes: Option<bool>,
+    /// What keeps a metadata node from taking part in Raft.
+    pub fault: Option<MemberFault>,
     /// Number of actor restarts since the node's process started. An actor is a component that restarts after a
     /// failure.
     pub actor_restarts: u64,

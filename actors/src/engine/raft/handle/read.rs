@@ -98,7 +98,7 @@ impl RaftHandle {
     /// Returns true if this node and some other members, which are a majority together, have not voted after `term`. Other
     /// votes in `term` do not matter, because a term has only one leader.
     pub(in crate::engine::raft) async fn ask_few(&self, term: u64) -> bool {
-        let members = || self.0.raft.metrics().borrow_watched().membership_config.clone();
+        let members = || self.raft().metrics().borrow_watched().membership_config.clone();
         let asked = members();
         // While the members change, there are two sets of voters.
         let [voters] = &asked.membership().get_joint_config()[..] else { return false };
@@ -117,13 +117,13 @@ impl RaftHandle {
         let first = self.0.confirmations.turn.load(Ordering::Relaxed).checked_rem(others.len());
         others.rotate_left(first.unwrap_or(0));
         let answers = join_all(others[..voters.len() / 2].iter().map(agrees)).await;
-        !answers.contains(&false) && self.0.log.term() == Some(term) && members() == asked
+        !answers.contains(&false) && self.own().log.term() == Some(term) && members() == asked
     }
 
     /// Lets openraft confirm the leadership, and waits until all committed entries are applied. Returns the term.
     async fn ask_all(&self) -> Result<u64, Refusal> {
         let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
-        match timeout(READ_WAIT, self.0.raft.ensure_linearizable(policy)).await {
+        match timeout(READ_WAIT, self.raft().ensure_linearizable(policy)).await {
             Err(_) => Err(Refusal::Unavailable),
             Ok(Ok(applied)) => {
                 let term = applied.committed_leader_id().term;

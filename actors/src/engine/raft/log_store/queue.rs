@@ -15,6 +15,11 @@ const GROUP_BYTES_MAX: usize = 1024 * 1024;
 /// The number of recent flushes whose durations are kept. A flush makes one group of writes durable.
 const FLUSHES_KEPT: usize = 4;
 
+/// A flush is overdue after this time, or after [`OVERDUE_FACTOR`] times the usual time if that is longer. The flush that
+/// begins a segment needs three fsyncs.
+const OVERDUE_MIN: Duration = Duration::from_secs(5);
+const OVERDUE_FACTOR: u32 = 4;
+
 /// A change of the Raft log.
 pub(super) enum Change {
     /// Adds entries at the end of the log. Each has its id and its encoded bytes.
@@ -123,8 +128,16 @@ impl Queue {
 
     /// Returns how long a flush takes: the shortest of the last flushes, or the running one if it already takes longer.
     pub(super) fn flush_time(&self) -> Duration {
-        let usual = self.flushes.iter().min().copied().unwrap_or_default();
-        self.running.map_or(usual, |started| usual.max(started.elapsed()))
+        self.running.map_or(self.usual(), |started| self.usual().max(started.elapsed()))
+    }
+
+    /// Returns true if the running flush takes much longer than a slow disk explains.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.running.is_some_and(|started| started.elapsed() > OVERDUE_MIN.max(self.usual() * OVERDUE_FACTOR))
+    }
+
+    fn usual(&self) -> Duration {
+        self.flushes.iter().min().copied().unwrap_or_default()
     }
 
     /// Removes the next group of writes from the queue, in order. A truncation always starts a new group, because

@@ -4,12 +4,12 @@
 //! A task sends the requests, and a bounded queue limits the number of requests without a response. Dropping the stream
 //! of responses ends the task and resets the network stream.
 
-use super::rpc_error;
+use super::{RaftNetwork, rpc_error};
 use crate::engine::raft::types::{MemberId, TypeConfig};
-use crate::engine::raft::wire::{Append, AppendAnswer, StreamAppends};
+use crate::engine::raft::wire::{Append, AppendAnswer};
 use dfs_transport::exchange::{CallError, ReceiveHalf, SendHalf};
-use dfs_transport::peers::{ConnectionClass, Destination, Peers};
-use dfs_transport::world::{OwnedTask, Scope};
+use dfs_transport::peers::{ConnectionClass, Destination};
+use dfs_transport::world::OwnedTask;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
 use openraft::errors::RPCError;
@@ -38,8 +38,7 @@ type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError
 /// The network stream is opened only when the first request is available, because openraft delays this request after
 /// errors. Otherwise an unreachable node would be retried in a busy loop.
 pub(super) async fn append<'s, S>(
-    scope: &'s Scope,
-    peers: &'s Peers,
+    network: &'s RaftNetwork,
     to: &'s Destination,
     member: MemberId,
     mut requests: S,
@@ -48,12 +47,12 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let Some(first) = requests.next().await else { return Ok(Box::pin(stream::empty())) };
+    let opening = network.stream_request(member, first.vote.leader_id().term);
     let requests = stream::iter([first]).chain(requests);
-    let opened =
-        peers.open(to, ConnectionClass::Control, &StreamAppends { to: member }, Instant::now() + OPEN_WAIT).await;
+    let opened = network.peers.open(to, ConnectionClass::Control, &opening, Instant::now() + OPEN_WAIT).await;
     let (send, receive) = opened.map_err(|error| rpc_error(&error))?.into_split();
     let (under_way, awaited) = mpsc::channel(PIPELINE_DEPTH);
-    let sender = scope.spawn(send_all(member, requests, send, under_way)).owned();
+    let sender = network.scope.spawn(send_all(member, requests, send, under_way)).owned();
     let answers = ResponseReceiver { receive, awaited, _sender: sender };
     Ok(Box::pin(stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;

@@ -79,6 +79,8 @@ impl StateMachine {
                 state: Mutex::new(state),
                 retired: Mutex::default(),
                 snapshot: Mutex::new(snapshot),
+                replacing: Mutex::default(),
+                requests: Default::default(),
                 checkpoints: Mutex::default(),
                 files: AtomicU64::new(0),
                 summary: watch::Sender::new(summary),
@@ -122,16 +124,17 @@ impl StateMachine {
     /// Makes a new snapshot file the current one, unless the current one is newer. The caller has verified the new
     /// file. Returns the snapshot that is current afterwards.
     pub(super) fn keep_snapshot(&self, path: &str, snapshot: CurrentSnapshot) -> io::Result<CurrentSnapshot> {
-        let mut current = self.0.snapshot.lock();
-        match &*current {
+        let _replacing = self.0.replacing.lock();
+        let current = self.0.snapshot.lock().clone();
+        match current {
             Some(newer) if newer.position.last > snapshot.position.last => {
                 self.0.disk.remove(path)?;
-                Ok(newer.clone())
+                Ok(newer)
             }
             _ => {
                 self.0.disk.rename(path, SNAPSHOT)?;
                 self.0.disk.sync_directory(DIRECTORY)?;
-                *current = Some(snapshot.clone());
+                *self.0.snapshot.lock() = Some(snapshot.clone());
                 Ok(snapshot)
             }
         }

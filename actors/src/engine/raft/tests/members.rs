@@ -145,7 +145,7 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     cluster.start_node(NodeId(4), ([127, 0, 0, 1], 0).into()).await;
     let raft = cluster.nodes[&cluster.leader().await].raft.clone();
     let (new, address) = (cluster.node(4).member(), cluster.nodes[&NodeId(4)].address);
-    let engine = &raft.engine().raft;
+    let engine = &raft.raft();
     engine.add_learner(new, types::Member { address }, true).await.unwrap();
     let lost = engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.member()).unwrap();
     let replace =

@@ -1,0 +1,151 @@
+//! Decides whether this process may take part in Raft with its log.
+//!
+//! Raft assumes that a member never forgets, and that it runs once. A data directory that was restored from a copy
+//! breaks both assumptions, and nothing in the directory shows it. Only the other nodes can:
+//!
+//! - The leader names the last entry that the member has acknowledged. A log without it is an older copy.
+//! - Two processes with the same log meet through the addresses that other nodes report. One of them keeps the log.
+//! - The leader's log contradicts an entry that is committed here. Then an older copy has voted before anybody could
+//!   notice it, and this node may have the only copy of some entries.
+//!
+//! In the first two cases the node continues with a new log, which is a new member. In the third it changes nothing.
+
+use super::codec::{LogIdForm, VoteForm};
+use super::wire::Introduction;
+use dfs_core::wire::metadata::MemberFault;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+
+/// Whether this process takes part in Raft. It votes, stands for election and accepts entries only while it is active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Participation {
+    /// The process has started, and first asks the other nodes what they know about its log.
+    Starting,
+    Active,
+    /// A flush of the log does not return.
+    DiskHangs,
+    /// The log is an older copy, or another process uses it too. It is being replaced.
+    Outdated,
+    /// The leader lacks entries that are committed here. This lasts until the process ends.
+    Conflicting,
+}
+
+impl Participation {
+    /// Returns true if the process is active, or will be after its start.
+    pub(super) fn is_usable(self) -> bool {
+        matches!(self, Participation::Starting | Participation::Active)
+    }
+
+    /// Returns the fault that operators see.
+    pub(super) fn fault(self) -> Option<MemberFault> {
+        match self {
+            Participation::DiskHangs => Some(MemberFault::DiskHangs),
+            Participation::Conflicting => Some(MemberFault::HasLostEntries),
+            Participation::Starting | Participation::Active | Participation::Outdated => None,
+        }
+    }
+}
+
+/// How far a log reaches, including writes that are not durable yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogExtent {
+    pub vote: Option<VoteForm>,
+    pub last: Option<LogIdForm>,
+    /// The last entry that is known to be committed.
+    pub committed: Option<LogIdForm>,
+}
+
+impl LogExtent {
+    /// Returns true if this log lacks an entry that it has acknowledged to the leader of `term`. `applied` is the index
+    /// of the last applied entry, which is ahead of the log just after a snapshot was installed.
+    pub(super) fn has_forgotten(&self, applied: Option<u64>, term: u64, acknowledged: LogIdForm) -> bool {
+        match self.vote.map(|vote| vote.term) {
+            // A later leader may have replaced the entry.
+            Some(own) if own > term => false,
+            Some(own) if own == term => {
+                let is_logged = self.last.is_some_and(|last| last >= acknowledged && last.index >= acknowledged.index);
+                !is_logged && applied < Some(acknowledged.index)
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns true if a leader whose log has `entries` cannot have the last entry that is committed here. Terms never
+    /// fall within a log. openraft does not check this: it trusts that all leaders have all committed entries.
+    pub(super) fn contradicts(&self, leader: VoteForm, mut entries: impl Iterator<Item = LogIdForm>) -> bool {
+        let Some(committed) = self.committed else { return false };
+        match self.vote {
+            Some(own) if own.term > leader.term => false,
+            Some(own) if own.term == leader.term && own.committed && own.node != leader.node => true,
+            _ => entries.any(|entry| {
+                (entry.index <= committed.index && entry.term > committed.term)
+                    || (entry.index >= committed.index && entry.term < committed.term)
+            }),
+        }
+    }
+}
+
+/// Returns true if another process runs with the same log, and keeps it. The longer log wins, then the process that has
+/// finished its start. The addresses break a tie.
+pub(super) fn yields_to(own: &Introduction, other: &Introduction) -> bool {
+    let rank = |process: &Introduction| {
+        (process.log.last, process.participation != Participation::Starting, Reverse(process.address))
+    };
+    let keeps_log = other.participation != Participation::Outdated;
+    own.member == other.member && own.address != other.address && keeps_log && rank(other) > rank(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::types::MemberId;
+    use super::*;
+    use dfs_core::id::NodeId;
+
+    fn id(term: u64, index: u64) -> LogIdForm {
+        LogIdForm { term, index }
+    }
+
+    fn leader(term: u64, node: u64) -> VoteForm {
+        VoteForm { term, committed: true, node: MemberId::from(node) }
+    }
+
+    fn log() -> LogExtent {
+        LogExtent { vote: Some(leader(3, 1)), last: Some(id(3, 20)), committed: Some(id(3, 18)) }
+    }
+
+    #[test]
+    fn a_log_that_lacks_an_acknowledged_entry_or_vote_has_forgotten() {
+        assert!(!log().has_forgotten(Some(18), 3, id(3, 20)));
+        assert!(log().has_forgotten(Some(18), 3, id(3, 21)));
+        assert!(log().has_forgotten(Some(18), 4, id(3, 20)), "it has stored the vote for this leader");
+        assert!(!log().has_forgotten(Some(18), 2, id(2, 30)), "the leader is outdated");
+        assert!(!log().has_forgotten(Some(30), 3, id(3, 30)), "a snapshot has the entry");
+    }
+
+    #[test]
+    fn a_leader_without_a_committed_entry_contradicts_the_log() {
+        let contradicts = |leader, entry| log().contradicts(leader, [entry].into_iter());
+        assert!([id(2, 17), id(3, 18), id(4, 19)].into_iter().all(|entry| !contradicts(leader(4, 2), entry)));
+        assert!([id(4, 12), id(4, 18), id(2, 18), id(2, 25)].into_iter().all(|entry| contradicts(leader(4, 2), entry)));
+        assert!(contradicts(leader(3, 2), id(3, 18)), "the term has two leaders");
+        assert!(!contradicts(leader(2, 2), id(2, 25)), "the leader is outdated");
+    }
+
+    #[test]
+    fn one_of_two_processes_keeps_the_log() {
+        let process = |port, index, participation| Introduction {
+            log: LogExtent { last: Some(id(3, index)), ..log() },
+            participation,
+            ..Introduction::without_log(NodeId(1), ([10, 0, 0, 1], port).into())
+        };
+        let (active, starting) = (Participation::Active, Participation::Starting);
+        for (keeps, yields) in [
+            (process(2, 21, starting), process(1, 20, active)),
+            (process(2, 20, active), process(1, 20, starting)),
+            (process(1, 20, active), process(2, 20, active)),
+        ] {
+            assert!(yields_to(&yields, &keeps) && !yields_to(&keeps, &yields));
+        }
+        assert!(!yields_to(&process(1, 20, active), &process(1, 21, active)), "it has reached itself");
+    }
+}

@@ -1,0 +1,28 @@
+//! Faults that cut the network between machines.
+
+use super::TestCluster;
+use crate::fault::{Fault, FaultKind};
+use crate::verdict::Verdict;
+use std::net::IpAddr;
+
+impl TestCluster {
+    /// Cuts the network links that a network fault affects. Does nothing for other faults.
+    pub(super) fn disconnect(&self, fault: &Fault) -> Verdict {
+        let address = self.machine(fault.node)?.address();
+        let others = |of_its_role: bool| -> Vec<IpAddr> {
+            let members = self.cluster.members().filter(|member| {
+                member.name() != fault.node && (!of_its_role || member.name().role == fault.node.role)
+            });
+            members.map(|member| member.machine().address()).collect()
+        };
+        match fault.kind {
+            FaultKind::Isolate => self.network.partition(&[address], &others(false)),
+            FaultKind::CutOff => self.network.partition(&[address], &others(true)),
+            FaultKind::Unplug => self.network.unplug(address),
+            FaultKind::Mute => self.network.cut(address, self.machine(fault.other)?.address()),
+            FaultKind::LostReplies => self.users.iter().for_each(|user| self.network.cut(address, *user)),
+            _ => {}
+        }
+        Ok(())
+    }
+}

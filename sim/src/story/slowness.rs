@@ -30,7 +30,7 @@ pub(super) fn all() -> Vec<Story> {
             .shows("No chunk is placed again if the client and all storage nodes get a tenth of a CPU (22).")
             .large_chunks(),
         story("client-stands-still", 3, 4, client_stands_still)
-            .shows("A client that was suspended finishes its operations (20, 22)."),
+            .shows("A client that was suspended finishes its operations, and does not blame the cluster (20, 22)."),
     ]
 }
 
@@ -128,4 +128,5 @@ async fn client_stands_still(stage: &Stage<'_>) {
     for operation in operations {
         operation.within(seconds(10)).await;
     }
+    stage.expect_settled("up", 0).await;
 }

@@ -150,7 +150,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
     let unchanged = tx.clone();
     match entry.command.execute(&mut tx) {
         Ok(outcome) => {
-            tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged));
+            tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged)?);
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
         }
         Err(MetadataError::Refused(refusal)) => {

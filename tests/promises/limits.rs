@@ -136,7 +136,9 @@ async fn a_greedy_client_does_not_affect_others() {
         let page = metrics(&cluster.address(node));
         for pool in pools {
             let permits = ["held", "limit"].map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
-            assert!(0.0 < permits[0] && permits[0] < permits[1] * 0.8, "{permits:?} permits of {pool} are in use");
+            // A node ends writes that stay silent, so they may be gone by now.
+            let is_used = 0.0 < permits[0] || *pool == "primary_writes";
+            assert!(is_used && permits[0] < permits[1] * 0.8, "{permits:?} permits of {pool} are in use");
         }
         let rejected = format!("dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}", pools[0]);
         assert!(value(&page, &rejected) >= 1_000.0);

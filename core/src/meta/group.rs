@@ -51,6 +51,7 @@ pub struct PlacedNode {
 
 /// The copies of a group's chunks on one storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredCopies", into = "StoredCopies")]
 pub struct NodeCopies {
     /// The storage node that has the copies.
     pub node: NodeId,
@@ -65,6 +66,29 @@ pub struct NodeCopies {
     pub verified: ChunkMask,
     /// The incarnation (process start) of the node that checked the copies in `verified`.
     pub verified_in: Incarnation,
+}
+
+/// The stored form of [`NodeCopies`]. Bad copies are rare, and take no space in the high half of `held_and_bad`.
+#[derive(Serialize, Deserialize)]
+struct StoredCopies {
+    placed: PlacedNode,
+    held_and_bad: u32,
+    verified: ChunkMask,
+    verified_in: Incarnation,
+}
+
+impl From<NodeCopies> for StoredCopies {
+    fn from(NodeCopies { node, generation, held, bad, verified, verified_in }: NodeCopies) -> StoredCopies {
+        let held_and_bad = u32::from(held.0) | u32::from(bad.0) << u16::BITS;
+        StoredCopies { placed: PlacedNode { node, generation }, held_and_bad, verified, verified_in }
+    }
+}
+
+impl From<StoredCopies> for NodeCopies {
+    fn from(StoredCopies { placed, held_and_bad, verified, verified_in }: StoredCopies) -> NodeCopies {
+        let (held, bad) = (ChunkMask(held_and_bad as u16), ChunkMask((held_and_bad >> u16::BITS) as u16));
+        NodeCopies { node: placed.node, generation: placed.generation, held, bad, verified, verified_in }
+    }
 }
 
 impl GroupRecord {

@@ -128,8 +128,8 @@ impl<'v> Transaction<'v> {
     }
 
     /// Returns true if this transaction has made other changes than `earlier`, a clone of it.
-    pub fn differs_from(&self, earlier: &Transaction<'_>) -> bool {
-        self.counters != earlier.counters || !self.state.has_same_changes(&earlier.state)
+    pub fn differs_from(&self, earlier: &Transaction<'_>) -> Result<bool, StateError> {
+        Ok(self.counters != earlier.counters || self.state.differs_from(&earlier.state)?)
     }
 
     /// Returns all changes of the transaction, in key order.

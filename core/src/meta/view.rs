@@ -66,9 +66,14 @@ impl<'v> StateOverlay<'v> {
         self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
     }
 
-    /// Returns true if both overlays have the same changes.
-    pub(super) fn has_same_changes(&self, other: &StateOverlay<'_>) -> bool {
-        self.changes == other.changes
+    /// Returns true if a key that this overlay has written has another value in `earlier`.
+    pub(super) fn differs_from(&self, earlier: &StateOverlay<'_>) -> Result<bool, StateError> {
+        for (key, value) in &self.changes {
+            if earlier.get(key)? != *value {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Sets the value of a key.

@@ -7,6 +7,7 @@
 mod attribute;
 mod backup;
 mod cluster;
+mod description;
 mod directory;
 mod edit;
 mod event;
@@ -21,6 +22,7 @@ mod upload;
 pub use attribute::*;
 pub use backup::*;
 pub use cluster::*;
+pub use description::*;
 pub use directory::*;
 pub use edit::*;
 pub use event::*;

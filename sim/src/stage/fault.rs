@@ -16,6 +16,9 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(2);
 /// Free space that storage nodes keep by default, in bytes.
 const RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
 
+/// Time after which a new storage node has allocated its spare file, which would otherwise take the room of chunks.
+const SPARE_FILE_DELAY: Duration = Duration::from_secs(10);
+
 impl Stage<'_> {
     /// Injects a fault into nodes and returns these nodes. If there is only one, it is returned by its id, so later
     /// steps affect the same node.
@@ -125,6 +128,7 @@ impl Stage<'_> {
 
     /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.
     pub async fn leave_room(&self, nodes: Nodes, bytes: u64) {
+        sleep(SPARE_FILE_DELAY).await;
         let shrink = async |cluster: &mut TestCluster, node| {
             cluster.machine(node)?.disk().leave_free(RESERVE_BYTES + bytes);
             Ok(())

@@ -3,7 +3,7 @@
 use super::NodeMode;
 use crate::capacity::UsableSpace;
 use crate::health::Problem;
-use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, RequestId, Role, StoreId};
+use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, RequestId, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
@@ -404,104 +404,4 @@ pub struct ChangeSettings {
     pub first_tried: ClusterTime,
     /// The new values. There must be at least one, and each setting can appear only once.
     pub changes: Vec<SettingChange>,
-}
-
-/// Asks a node for information about itself. Every node answers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DescribeNode {}
-
-/// Information that a node gives about itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeDescription {
-    /// The role of the node: metadata or storage.
-    pub role: Role,
-    /// The id of the node among the nodes of its role.
-    pub node: NodeId,
-    /// The cluster that the node belongs to, and the newest history that it knows; absent if it has not joined.
-    pub cluster: Option<ClusterIdentity>,
-    /// The software version of the node.
-    pub build: String,
-    /// True if the node is ready for requests: a metadata node must know the leader, and a storage node must be
-    /// registered.
-    pub ready: bool,
-    /// True if a metadata node has a vote. A node whose disk was replaced has none until it has caught up. `None` for
-    /// storage nodes.
-    pub votes: Option<bool>,
-    /// What keeps a metadata node from taking part in Raft.
-    pub fault: Option<MemberFault>,
-    /// Number of actor restarts since the node's process started. An actor is a component that restarts after a
-    /// failure.
-    pub actor_restarts: u64,
-    /// Milliseconds since the node's process started.
-    pub uptime_ms: u64,
-    /// When the certificate of the node expires.
-    pub certificate_expires: WallTime,
-    /// The actors (components that restart after a failure) of the node, in the order in which they start.
-    pub actors: Vec<ActorInfo>,
-    /// The memory and CPU time that the node's process uses, if the operating system reports them.
-    pub process: Option<ProcessUsage>,
-    /// What the node has sent and made durable.
-    pub work: NodeWork,
-    /// The address of the node's Prometheus endpoint, if it has one.
-    pub metrics: Option<SocketAddr>,
-    /// The requests that the node has finished, by kind.
-    pub requests: Vec<RequestCount>,
-}
-
-/// The requests of one kind that a node has finished since its start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestCount {
-    /// The kind, such as `read_chunk`.
-    pub method: String,
-    /// Number of requests.
-    pub finished: u64,
-    /// Number of those that took more than a second.
-    pub slow: u64,
-}
-
-/// An actor of a node: a component that is restarted after a failure.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ActorInfo {
-    /// The name of the actor.
-    pub name: String,
-    /// True if the actor is running.
-    pub running: bool,
-    /// How often the actor was restarted after a failure of its own. Restarts because of other actors are not counted.
-    pub restarts: u64,
-    /// The last failure of the actor, if there was one.
-    pub last_failure: Option<ActorFailure>,
-}
-
-/// The last failure of an actor, a component of a node that is restarted after a failure: an error, a panic or an
-/// unexpected end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ActorFailure {
-    /// Milliseconds since the failure.
-    pub ago_ms: u64,
-    /// The first line of the error or panic message.
-    pub reason: String,
-}
-
-/// The memory and CPU time that a process uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ProcessUsage {
-    /// CPU time that all threads of the process have used, in milliseconds.
-    pub cpu_ms: u64,
-    /// Resident memory of the process in bytes.
-    pub resident_bytes: u64,
-    /// The highest resident memory of the process so far, in bytes.
-    pub resident_peak_bytes: u64,
-}
-
-/// What a node has sent and made durable since its process started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct NodeWork {
-    /// Bytes of UDP payload that the node has sent.
-    pub sent_bytes: u64,
-    /// Number of fsyncs of files and directories, and of durable commits to key-value stores.
-    pub syncs: u64,
-    /// The index of the last entry in the node's Raft log. `None` for storage nodes.
-    pub log_index: Option<u64>,
-    /// Bytes of UDP payload that the node has received.
-    pub received_bytes: u64,
 }

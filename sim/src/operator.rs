@@ -106,7 +106,7 @@ pub async fn restore_old_metadata(
         cluster.recover(*node).await?;
     }
     for directory in 0..FORKED_ENTRIES {
-        client.make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes.clone()).await?;
+        client.make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes).await?;
     }
     cluster.recover_all().await?;
     sleep(NOTICED_WITHIN + time).await;

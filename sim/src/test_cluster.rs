@@ -271,7 +271,8 @@ impl TestCluster {
             FaultKind::Cloned => self.remove_clone(node),
             FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
                 self.network.reconnect();
-                self.faults.iter().try_for_each(|fault| self.disconnect(fault))?;
+                let mut of_nodes = self.faults.iter().filter(|fault| fault.node.role != Role::Client);
+                of_nodes.try_for_each(|fault| self.disconnect(fault))?;
             }
             FaultKind::SlowLink | FaultKind::BadLink => self.network.set_links_of(machine.address(), None),
             FaultKind::SlowDisk | FaultKind::StallingDisk => machine.set_work_delays(WorkDelays::default()),

@@ -9,7 +9,7 @@
 
 use super::{Evidence, Invariant};
 use dfs_actors::engine::chunk_store::inspect::RecordKey;
-use dfs_core::id::{NodeId, StoreId};
+use dfs_core::id::{Incarnation, NodeId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default number of copies in simulated clusters.
@@ -21,6 +21,8 @@ pub(super) struct RepairKeepsCopies {
     holders: BTreeMap<RecordKey, (BTreeSet<NodeId>, usize)>,
     /// The store and its generation for each node at the last check.
     stores: BTreeMap<NodeId, (StoreId, u32)>,
+    /// The incarnation of each node at the last check.
+    incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Invariant for RepairKeepsCopies {
@@ -32,6 +34,8 @@ impl Invariant for RepairKeepsCopies {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let stores: BTreeMap<NodeId, (StoreId, u32)> =
             state.tables.nodes.values().map(|node| (node.node, (node.store, node.generation))).collect();
+        let incarnations: BTreeMap<NodeId, Incarnation> =
+            state.tables.nodes.values().map(|node| (node.node, node.incarnation)).collect();
         let mut holders = BTreeMap::new();
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
@@ -39,10 +43,12 @@ impl Invariant for RepairKeepsCopies {
             let needs =
                 state.tables.files.get(&key.chunk.blob.file).map_or(REPLICATION, |file| file.replication.into());
             if let Some((before, needed)) = self.holders.get(&key) {
-                // A node with a new store has lost its old copy, even if it has received a new copy since then.
+                // A node with a new store has lost its old copy, even if it has received a new copy since then. So has
+                // a node that has restarted without its copy.
                 let is_destroyed = |node: &&NodeId| {
+                    let has_restarted = self.incarnations.get(node) != incarnations.get(node);
                     self.stores.get(node) != stores.get(node)
-                        || !now.contains(node) && evidence.truth.destroyed.contains(**node, &key)
+                        || (has_restarted || !now.contains(node)) && evidence.truth.destroyed.contains(**node, &key)
                 };
                 let destroyed = before.iter().filter(is_destroyed).count();
                 if now.len() + destroyed < before.len().min(needs).min(*needed) {
@@ -51,7 +57,7 @@ impl Invariant for RepairKeepsCopies {
             }
             holders.insert(key, (now, needs));
         }
-        (self.holders, self.stores) = (holders, stores);
+        (self.holders, self.stores, self.incarnations) = (holders, stores, incarnations);
         Ok(self.holders.len() as u64)
     }
 }
@@ -86,6 +92,22 @@ mod tests {
             test.set_chunks(&[(key(1, 0, 1), 7, now)]);
             test.set_store(3, store);
             assert_eq!(invariant.check(&test.evidence()).is_ok(), holds);
+        }
+    }
+
+    #[test]
+    fn a_restarted_node_may_receive_its_destroyed_copy_again() {
+        for restarts in [0, 1] {
+            let mut invariant = RepairKeepsCopies::default();
+            let mut test = TestEvidence::new();
+            test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2, 3])]);
+            test.set_store(3, 7);
+            assert!(invariant.check(&test.evidence()).is_ok());
+            test.destroyed.record(NodeId(3), &WholeRecords::from([(key(1, 0, 1), digest(7))]), &WholeRecords::new());
+            test.set_chunks(&[(key(1, 0, 1), 7, &[1, 3])]);
+            test.set_store(3, 7);
+            test.change_tables(|tables| tables.nodes.get_mut(&NodeId(3)).unwrap().incarnation.0 += restarts);
+            assert_eq!(invariant.check(&test.evidence()).is_ok(), restarts == 1);
         }
     }
 

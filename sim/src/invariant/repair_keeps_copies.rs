@@ -17,8 +17,8 @@ const REPLICATION: usize = 3;
 
 #[derive(Default)]
 pub(super) struct RepairKeepsCopies {
-    /// The nodes that had a copy of each chunk at the last check, and how many copies it needed then.
-    holders: BTreeMap<RecordKey, (BTreeSet<NodeId>, usize)>,
+    /// For each chunk at the last check: the nodes with a copy, how many copies it needed, and how many were destroyed.
+    holders: BTreeMap<RecordKey, (BTreeSet<NodeId>, usize, usize)>,
     /// The store and its generation for each node at the last check.
     stores: BTreeMap<NodeId, (StoreId, u32)>,
     /// The incarnation of each node at the last check.
@@ -42,7 +42,8 @@ impl Invariant for RepairKeepsCopies {
             let now: BTreeSet<NodeId> = known.holders.iter().copied().collect();
             let needs =
                 state.tables.files.get(&key.chunk.blob.file).map_or(REPLICATION, |file| file.replication.into());
-            if let Some((before, needed)) = self.holders.get(&key) {
+            let lost = evidence.truth.destroyed.count(&key);
+            if let Some((before, needed, lost_before)) = self.holders.get(&key) {
                 // A node with a new store has lost its old copy, even if it has received a new copy since then. So has
                 // a node that has restarted without its copy.
                 let is_destroyed = |node: &&NodeId| {
@@ -50,12 +51,16 @@ impl Invariant for RepairKeepsCopies {
                     self.stores.get(node) != stores.get(node)
                         || (has_restarted || !now.contains(node)) && evidence.truth.destroyed.contains(**node, &key)
                 };
-                let destroyed = before.iter().filter(is_destroyed).count();
+                // A copy may also have been moved to another node, and destroyed there since the last check.
+                let others = stores.keys().filter(|node| !before.contains(node) && !now.contains(node));
+                let moved = others.filter(|node| evidence.truth.destroyed.contains(**node, &key)).count();
+                let destroyed =
+                    before.iter().filter(is_destroyed).count() + moved.min(lost.saturating_sub(*lost_before));
                 if now.len() + destroyed < before.len().min(needs).min(*needed) {
                     return Err(format!("chunk {key} was on storage nodes {before:?}, and is only on {now:?}"));
                 }
             }
-            holders.insert(key, (now, needs));
+            holders.insert(key, (now, needs, lost));
         }
         (self.holders, self.stores, self.incarnations) = (holders, stores, incarnations);
         Ok(self.holders.len() as u64)

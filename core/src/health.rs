@@ -46,8 +46,8 @@ impl Severity {
 /// One thing that is wrong with the cluster. Its `Display` form says what is wrong, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
-    /// This storage node has seen committed changes that the metadata lacks. The metadata is stopped.
-    MetadataOutdated(NodeId),
+    /// This node has seen committed changes that the metadata lacks. The metadata is stopped.
+    MetadataOutdated(NodeName),
     /// This many storage nodes refuse the metadata, because they know a recovery with a higher number.
     HistoryRefused(u64),
     /// Storage nodes keep this many bytes of files that a recovery has lost.
@@ -132,9 +132,8 @@ impl fmt::Display for Problem {
         match self {
             Problem::MetadataOutdated(node) => write!(
                 f,
-                "the metadata is an old copy: {} has seen later changes, so files are neither served nor deleted; \
-                 keep all data directories; `dfs-cli meta recover` is needed",
-                NodeName::storage(*node)
+                "the metadata is an old copy: {node} has seen later changes, so files are neither served nor deleted; \
+                 keep all data directories; `dfs-cli meta recover` is needed"
             ),
             Problem::HistoryRefused(nodes) => write!(
                 f,
@@ -221,9 +220,14 @@ impl ClusterSummary {
         let faulty = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
         self.problems.extend(self.metadata_troubled.iter().filter_map(faulty));
         // Old metadata refuses all storage nodes. That they seem dead is no problem of its own.
-        if matches!(self.problems.first(), Some(Problem::MetadataOutdated(_))) {
-            return self;
+        if !self.problems.iter().any(|problem| matches!(problem, Problem::MetadataOutdated(_))) {
+            self.problems.extend(self.counted_problems());
         }
+        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity()));
+        self
+    }
+
+    fn counted_problems(&self) -> Vec<Problem> {
         let (repair, metadata) = (&self.repair, &self.metadata_troubled);
         let diverged = metadata.iter().filter(|node| node.differs).count() as u64;
         let degraded = metadata.iter().filter(|node| !node.replicates() || !node.votes).count() as u64;
@@ -241,9 +245,7 @@ impl ClusterSummary {
             counted(diverged, Problem::MetadataNodesDiverged),
             counted(self.storage_troubled.iter().filter(is_degraded).count() as u64, Problem::StorageNodesDegraded),
         ];
-        self.problems.extend(found.into_iter().flatten());
-        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity()));
-        self
+        found.into_iter().flatten().collect()
     }
 
     /// Returns the severity of the worst problem, or `None` if the cluster is healthy.

@@ -307,7 +307,7 @@ impl FromStr for Role {
 }
 
 /// The name of a metadata node or storage node, such as `metadata-1` or `storage-2`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeName {
     /// The role of the node: metadata or storage.
     pub role: Role,

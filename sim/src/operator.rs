@@ -5,6 +5,7 @@ use crate::cluster::{Member, NodeName};
 use crate::content::Content;
 use crate::fault::{Fault, FaultKind};
 use crate::held_upload::HeldUpload;
+use crate::inspect::WholeRecords;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::{Client, ClientError, FileName};
@@ -42,8 +43,7 @@ pub async fn recover_older_metadata(
 ) -> Verdict {
     let client = judge.user.client();
     let (deleted, lost) = (format!("recovery/{number}/deleted"), format!("recovery/{number}/lost"));
-    let mut content = vec![0; 10_000];
-    Content::new(number, content.len() as u64).fill(0, &mut content);
+    let content = small_content(number);
     let file = client.put(&deleted, &content[..]).await?;
     cluster.until_whole(judge.user).await?;
     let stored = cluster.stored_chunks()?;
@@ -54,15 +54,7 @@ pub async fn recover_older_metadata(
     client.put(&lost, &content[..]).await?;
     client.delete(FileTarget::Name(file.name)).await?;
 
-    let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
-    for node in nodes.into_iter().filter(|node| from_backup || *node != survivor) {
-        cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
-    }
-    let source = backup.map_or(Ok(RecoverySource::Own), |backup| backup_file(cluster, survivor, &backup))?;
-    cluster.recover_metadata(survivor, source).await?;
-    cluster.recover_all().await?;
-    cluster.until_whole(judge.user).await?;
-    cluster.forget_history(&stored)?;
+    replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored).await?;
 
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
     match (client.get(&deleted).await.map(|read| read == content), client.get(&lost).await.map(drop)) {
@@ -86,8 +78,7 @@ pub async fn restore_old_metadata(
     let client = judge.user.client();
     let metadata: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
     let storage: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
-    let mut content = vec![0; 10_000];
-    Content::new(number, content.len() as u64).fill(0, &mut content);
+    let content = small_content(number);
     // The old copy has then reserved the id of the newer file, and takes its chunk for that of a failed upload.
     let older = client.put(&format!("restored/{number}/older"), &content[..]).await?;
     let copies: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
@@ -117,17 +108,37 @@ pub async fn restore_old_metadata(
         return Err(Failure::correctness(OLD_METADATA_IS_STOPPED, format!("{problems:?}; {newer}: {read:?}")).into());
     }
 
-    for node in metadata {
-        cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
-    }
-    cluster.recover_metadata(survivor, backup_file(cluster, survivor, &backup)?).await?;
-    cluster.recover_all().await?;
-    cluster.until_whole(judge.user).await?;
-    cluster.forget_history(&stored)?;
+    replace_metadata(cluster, judge, survivor, Some(&backup), &stored).await?;
     match client.get(&newer).await.map(|read| read == content) {
         Ok(true) => Ok(()),
         read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{newer}: {read:?}")).into()),
     }
+}
+
+fn small_content(number: u64) -> Vec<u8> {
+    let mut content = vec![0; 10_000];
+    Content::new(number, content.len() as u64).fill(0, &mut content);
+    content
+}
+
+/// Recovers the metadata on `survivor`, from a backup or else from its own disk. All other metadata is lost. `stored` is what
+/// the storage nodes had before.
+async fn replace_metadata(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    survivor: NodeName,
+    backup: Option<&[u8]>,
+    stored: &[WholeRecords],
+) -> Verdict {
+    let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
+    for node in nodes.into_iter().filter(|node| backup.is_some() || *node != survivor) {
+        cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
+    }
+    let source = backup.map_or(Ok(RecoverySource::Own), |backup| backup_file(cluster, survivor, backup))?;
+    cluster.recover_metadata(survivor, source).await?;
+    cluster.recover_all().await?;
+    cluster.until_whole(judge.user).await?;
+    cluster.forget_history(stored)
 }
 
 /// Gives up the chunks of files that recoveries have lost.

@@ -2,7 +2,7 @@
 
 use super::WatcherArguments;
 use dfs_core::id::{NodeId, NodeName};
-use dfs_core::meta::{self, ConfirmPosition, Tick};
+use dfs_core::meta::Tick;
 use dfs_core::refusal::Refusal;
 use dfs_core::token::SignedPosition;
 
@@ -18,13 +18,7 @@ impl WatcherArguments {
         let key = self.raft.storage_nodes().leader_key().ok_or(Refusal::Unavailable)?;
         // Positions from before a recovery have another signature, and so have forged ones.
         let Some(position) = key.verify_position(&known) else { return Ok(()) };
-        if self.raft.read_local(move |view| meta::has_position(view, position)).await?
-            || self.raft.write(ConfirmPosition { node, position }).await?
-        {
-            return Ok(());
-        }
-        tracing::error!("{} has seen newer metadata: {}", NodeName::storage(node), Refusal::RecoveryNeeded);
-        Err(Refusal::RecoveryNeeded)
+        self.raft.confirm_position(NodeName::storage(node), position).await
     }
 
     /// Returns the committed position of this leadership. No copy from before the election has it.

@@ -182,8 +182,8 @@ fn deleted(summary: &ClusterSummary) -> String {
 fn backups(summary: &ClusterSummary) -> String {
     match summary.backup_age_ms {
         Some(age_ms) => {
-            let nodes = count(u64::from(summary.backups), "storage node", "storage nodes");
-            format!("latest {} ago, on {nodes}", span_ms(age_ms))
+            let nodes = count(u64::from(summary.backups), "storage node has", "storage nodes have");
+            format!("latest {} ago; {nodes} a recent one", span_ms(age_ms))
         }
         None => "none yet".to_owned(),
     }

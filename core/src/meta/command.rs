@@ -13,7 +13,8 @@ use super::{
 };
 use crate::checksum::Digest;
 use crate::id::{
-    BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, RequestId, StoreId, UploadNonce,
+    BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, NodeName, RequestId, StoreId,
+    UploadNonce,
 };
 use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::location::Location;
@@ -137,12 +138,12 @@ pub struct Initialise {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick;
 
-/// Checks that the state has a position that a leader has given to a storage node. Returns false if it is an old copy.
+/// Checks that the state has a position that another node knows to be committed. Returns false if it is an old copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmPosition {
-    /// The storage node.
-    pub node: NodeId,
-    /// The position. The leader has checked its signature.
+    /// A storage node that has the position from a leader, or a metadata node that has applied the log up to it.
+    pub witness: NodeName,
+    /// The position. If it is from a storage node, the leader has checked its signature.
     pub position: LogPosition,
 }
 
@@ -443,7 +444,7 @@ impl fmt::Display for Command {
             Command::SetAttributes(request) => {
                 write!(f, "set attributes of {:?} (request {})", request.target, request.request)
             }
-            Command::ConfirmPosition(ConfirmPosition { node, .. }) => write!(f, "confirm the position of node {node}"),
+            Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
             Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
             Command::RecordRequest(RecordRequest { request, .. }) => write!(f, "record request {request}"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),

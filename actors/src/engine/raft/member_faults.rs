@@ -9,7 +9,8 @@ use super::participation::Participation;
 use super::state::MemberProgress;
 use super::types::MemberId;
 use super::wire::Introduction;
-use dfs_core::id::NodeId;
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::position::LogPosition;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_transport::lock::Mutex;
@@ -31,6 +32,8 @@ pub(super) struct MemberReports(Mutex<BTreeMap<MemberId, MemberReport>>);
 struct MemberReport {
     address: SocketAddr,
     participation: Participation,
+    /// The position after the last entry that the process has applied.
+    position: Option<LogPosition>,
     at: Instant,
 }
 
@@ -43,18 +46,26 @@ impl MemberReport {
 
 impl MemberReports {
     pub(super) fn learn(&self, introduction: &Introduction) {
-        let Introduction { member, address, participation, .. } = *introduction;
+        let Introduction { member, address, participation, state, .. } = *introduction;
+        let position = state.map(|applied| applied.position);
         let mut reports = self.0.lock();
         reports.retain(|_, report| report.is_valid());
         // A process that starts does not know its faults yet.
         if participation != Participation::Starting {
-            reports.insert(member, MemberReport { address, participation, at: Instant::now() });
+            reports.insert(member, MemberReport { address, participation, position, at: Instant::now() });
         }
     }
 
     /// Returns the fault that a silent member has reported.
     fn fault(&self, member: MemberId) -> Option<MemberFault> {
         self.0.lock().get(&member).filter(|report| report.is_valid())?.participation.fault()
+    }
+
+    /// Returns the nodes that have committed entries that a leader lacked, each with its position.
+    fn conflicting(&self) -> Vec<(NodeId, LogPosition)> {
+        let reports = self.0.lock();
+        let conflicting = reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
+        conflicting.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
     }
 
     /// Returns the address of a process of this node that is not one of the members.
@@ -112,6 +123,15 @@ impl RaftHandle {
             fault: self.fault_of(member, &members),
         };
         members.iter().map(|member| (member.id.node, progress(member))).collect()
+    }
+
+    /// Stops the metadata if another member has changes that this leader lacks. Otherwise there would be two histories
+    /// with acknowledged files, and a recovery can keep only one.
+    pub(super) async fn confirm_conflicting_members(&self) {
+        for (node, position) in self.engine().reports.conflicting() {
+            // A refusal is logged or temporary, and the next check tries again.
+            let _ = self.confirm_position(NodeName::metadata(node), position).await;
+        }
     }
 
     fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {

@@ -111,6 +111,9 @@ impl RaftHandle {
                     self.introduce_to_all().await;
                 }
             }
+            if self.is_leader() {
+                self.confirm_conflicting_members().await;
+            }
             for step in self.next_steps(last) {
                 if let Err(refusal) = self.take(step).await {
                     tracing::debug!(%refusal, ?step, "the metadata members were not changed; this is tried again");

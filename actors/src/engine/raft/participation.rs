@@ -8,7 +8,8 @@
 //! - The leader's log contradicts an entry that is committed here. Then an older copy has voted before anybody could
 //!   notice it, and this node may have the only copy of some entries.
 //!
-//! In the first two cases the node continues with a new log, which is a new member. In the third it changes nothing.
+//! In the first two cases the node continues with a new log, which is a new member. In the third it changes nothing,
+//! and the leader stops the metadata.
 
 use super::codec::{LogIdForm, VoteForm};
 use super::wire::Introduction;

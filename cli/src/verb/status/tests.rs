@@ -129,7 +129,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "limited by storage-2; 512 MiB on other nodes cannot be used for 3 copies\n",
         "deleted    3 MiB can be restored, for up to 24 h; 1 MiB to be freed by the storage nodes\n",
         "copies     replication 3; 17 copies pending\n",
-        "backups    latest 12 min 0 s ago, on 3 storage nodes\n",
+        "backups    latest 12 min 0 s ago; 3 storage nodes have a recent one\n",
     ] {
         assert!(screen.contains(lines), "{lines} is not in\n{screen}");
     }
@@ -149,6 +149,14 @@ fn the_worst_problem_decides_the_health() {
     let lacking = health(under_replicated());
     assert!(lacking.starts_with("critical\ncritical: 1 chunk cannot be read"), "{lacking}");
     assert!(lacking.ends_with("\nwarning: 11 chunks have too few copies"), "{lacking}");
+}
+
+#[test]
+fn old_metadata_comes_before_notices_and_hides_its_consequences() {
+    use dfs_core::health::Problem;
+    let problems = vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
+    let found = ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
+    assert_eq!(found.iter().map(Problem::kind).collect::<Vec<_>>(), ["metadata_outdated", "few_hosts"]);
 }
 
 #[test]

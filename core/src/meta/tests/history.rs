@@ -8,7 +8,7 @@ fn position(machine: &Machine) -> LogPosition {
 }
 
 fn confirm(machine: &mut Machine, position: LogPosition) -> Result<bool, Refusal> {
-    machine.apply(ConfirmPosition { node: NodeId(2), position })
+    machine.apply(ConfirmPosition { witness: crate::id::NodeName::storage(NodeId(2)), position })
 }
 
 /// Returns a cluster, and a copy of its metadata that lacks the last upload.

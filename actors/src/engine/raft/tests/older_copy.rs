@@ -1,6 +1,7 @@
 //! Tests what happens when an older copy of a node has voted, and committed entries are lost.
 
 use super::*;
+use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::MemberFault;
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -40,14 +41,16 @@ async fn expect_kept_entries(cluster: &Cluster, complete: NodeId) {
         progress.is_some_and(|progress| progress.fault == Some(MemberFault::HasLostEntries))
     })
     .await;
-    cluster.write(register(8)).await;
+    let leader = &cluster.nodes[&cluster.leader().await].raft;
+    wait_until("the metadata is stopped", || leader.history().outdated_by == Some(NodeName::metadata(complete))).await;
+    assert_eq!(leader.write(register(9)).await, Err(Refusal::RecoveryNeeded));
     let kept = cluster.node(complete.0);
     let nodes: Vec<u64> = meta::all_nodes(&kept.view()).unwrap().iter().map(|record| record.node.0).collect();
     assert_eq!((nodes, kept.state().running), (vec![1, 2, 3, 4, 5, 6], Ok(())));
 }
 
 #[tokio::test]
-async fn the_only_node_with_committed_entries_keeps_them_and_is_reported() {
+async fn the_only_node_with_committed_entries_keeps_them_and_stops_the_metadata() {
     let mut cluster = Cluster::start(3).await;
     let (complete, address) = lose_entries(&mut cluster).await;
     cluster.start_node(complete, address).await;

@@ -127,4 +127,23 @@ mod tests {
         assert!(!holds(&[1, 2, 3], &[4], &[1]), "one was destroyed and another is gone");
         assert!(holds(&[1, 2, 3, 4], &[1, 2, 3], &[]), "enough are left");
     }
+
+    #[test]
+    fn a_copy_may_be_moved_and_destroyed_between_two_checks() {
+        let whole = WholeRecords::from([(key(1, 0, 1), digest(7))]);
+        for is_destroyed_meanwhile in [true, false] {
+            let mut invariant = RepairKeepsCopies::default();
+            let mut test = TestEvidence::new();
+            let mut check = |holders: &[u64], destroys: bool| {
+                test.set_chunks(&[(key(1, 0, 1), 7, holders)]);
+                test.set_store(4, 7);
+                if destroys {
+                    test.destroyed.record(NodeId(4), &whole, &WholeRecords::new());
+                }
+                invariant.check(&test.evidence()).is_ok()
+            };
+            assert!(check(&[1, 2, 3], !is_destroyed_meanwhile));
+            assert_eq!(check(&[1, 2], is_destroyed_meanwhile), is_destroyed_meanwhile);
+        }
+    }
 }

@@ -14,6 +14,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("A metadata leader whose fsync does not return hands over, and the status names it (69)."),
         story("hung-follower-disk", 3, 3, hung_follower)
             .shows("The status names a metadata node whose fsync does not return (69)."),
+        story("stuck-log-is-not-healthy", 3, 3, stuck_log)
+            .shows("The status is never healthy for long while the log of a metadata node stays behind (69)."),
         story("slow-disks-keep-leader", 3, 3, slow_disks)
             .shows("A metadata leader whose fsync is slow stays the leader (69)."),
         story("rotten-snapshot-backups", 3, 3, rotten_backups)
@@ -48,6 +50,13 @@ async fn hung_follower(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
     expect_hung_disk(stage).await;
+}
+
+/// The promise `status-is-honest` judges this.
+async fn stuck_log(stage: &Stage<'_>) {
+    stage.inject(HungSync, Follower).await;
+    stage.upload("a", kib(100)).await;
+    stage.wait(seconds(60)).await;
 }
 
 async fn slow_disks(stage: &Stage<'_>) {

@@ -1,42 +1,24 @@
 //! `dfs-cli`: file commands, the node daemon and the launcher of local clusters in one program.
 //!
 //! This is a library so that tests can build the same program. [`main`] is the only public item. Each command has its
-//! own file in `verb/`.
+//! own file in `verb/` or `lab/`.
 //!
 //! Deliberately absent: functions that other client programs need too (`dfs-client`), and the behaviour of nodes
 //! (`dfs-nodes` and the crates below it).
 
-mod certificate;
-mod client_failure;
-mod command_line;
-mod confirmation;
-mod connect;
-mod exit;
-mod failure;
-mod interrupt;
-mod json;
-mod launcher;
-mod leaderless;
-mod link;
-mod local_file;
-mod local_tree;
-mod logging;
-mod many_files;
-mod moment;
-mod node_report;
-mod output;
-mod part_file;
-mod progress;
-mod runtime;
-mod table;
-mod transfer;
+mod command;
+mod lab;
+mod local;
 mod verb;
+mod view;
 
 use clap::Parser;
-use command_line::CommandLine;
-use exit::Exit;
+use command::command_line::CommandLine;
+use command::exit::Exit;
+use local::local_file;
 use std::io::Write;
 use std::process::ExitCode;
+use view::output;
 
 /// Runs `dfs-cli` with the command line of this process. Returns the exit code.
 #[must_use]
@@ -51,7 +33,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run() -> Exit {
-    let command_line = match verb::mount::fstab::arguments().and_then(CommandLine::try_parse_from) {
+    let command_line = match verb::file::mount::fstab::arguments().and_then(CommandLine::try_parse_from) {
         Ok(command_line) => command_line,
         Err(error) => {
             // Clap also returns the output of --help and --version as an error.

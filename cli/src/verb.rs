@@ -1,40 +1,19 @@
 //! The commands of `dfs-cli`, one file each.
 
-mod append;
-mod bench;
-mod certs;
-mod chaos;
-mod cluster;
+pub mod admin;
 mod completions;
-mod copy;
-mod delete;
-mod demo;
-mod directory;
-mod download;
-mod events;
-mod fsck;
-mod list;
+pub mod file;
 mod man;
-mod meta;
-pub mod mount;
-mod r#move;
 mod node;
-pub mod nodes;
-mod rebalance;
-mod replication;
-mod settings;
-mod sim;
-mod stat;
-mod status;
-mod top;
-mod umount;
-mod undelete;
-mod upload;
-mod verify;
-mod why;
 
-use crate::failure::Failure;
+use crate::command::failure::Failure;
+use crate::lab::{bench, chaos, cluster, demo, sim};
+use admin::{events, fsck, meta, nodes, rebalance, settings, status, top, why};
 use clap::Subcommand;
+use file::{
+    append, copy, delete, directory, download, list, mount, r#move, replication, stat, umount, undelete, upload, verify,
+};
+use node::{certs, run};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -97,7 +76,7 @@ pub enum Verb {
     /// Inject faults into a local cluster, and measure how it recovers
     Chaos(chaos::ChaosArgs),
     /// Run one node of a cluster
-    Node(Box<node::NodeArgs>),
+    Node(Box<run::NodeArgs>),
     /// Create and show certificates
     Certs(certs::CertsArgs),
     /// Watch a local cluster survive the failure of two nodes

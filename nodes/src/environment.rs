@@ -2,10 +2,10 @@
 //! simulation.
 
 use crate::settings::{MetricsListen, NodeSettings, SettingsError};
-use dfs_actors::engine::disk::Disk;
-use dfs_actors::engine::disk::directory::DirectoryDisk;
-use dfs_actors::engine::key_value::KeyValueStores;
-use dfs_actors::engine::key_value::fjall::FjallStores;
+use dfs_engine::disk::Disk;
+use dfs_engine::disk::directory::DirectoryDisk;
+use dfs_engine::key_value::KeyValueStores;
+use dfs_engine::key_value::fjall::FjallStores;
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::world::World;
 use std::io;

@@ -3,7 +3,7 @@
 //! They do not affect the node's key-value stores or its Prometheus endpoint.
 
 use crate::Environment;
-use dfs_actors::engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
 use dfs_transport::world::Network;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};

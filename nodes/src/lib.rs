@@ -16,10 +16,10 @@ mod recovery;
 pub mod settings;
 mod tree;
 
-pub use dfs_actors::engine::disk::buffer::DiskBuffer;
-pub use dfs_actors::engine::disk::directory::DirectoryDisk;
-pub use dfs_actors::engine::disk::{Disk, DiskFile};
-pub use dfs_actors::engine::raft::{InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource};
+pub use dfs_engine::disk::buffer::DiskBuffer;
+pub use dfs_engine::disk::directory::DirectoryDisk;
+pub use dfs_engine::disk::{Disk, DiskFile};
+pub use dfs_engine::raft::{InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource};
 pub use environment::{Environment, EnvironmentError, Machine};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;

@@ -7,14 +7,14 @@
 mod text;
 
 use crate::parts::{NodeParts, RoleParts};
-use dfs_actors::engine::disk::Disk;
-use dfs_actors::engine::raft::RaftHandle;
-use dfs_actors::heartbeat::HeartbeatMeter;
-use dfs_actors::namespace::NamespaceArguments;
-use dfs_actors::storage_node::StorageNode;
+use dfs_actors::metadata::namespace::NamespaceArguments;
+use dfs_actors::storage::heartbeat::HeartbeatMeter;
+use dfs_actors::storage::storage_node::StorageNode;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::repair::RepairSummary;
 use dfs_core::wire::metadata::{Health, NodeMode};
+use dfs_engine::disk::Disk;
+use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::Rejection;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -2,17 +2,17 @@
 
 use crate::environment::Machine;
 use crate::process;
-use dfs_actors::backup_actor::BackupArguments;
-use dfs_actors::engine::disk::metered::MeteredDisk;
-use dfs_actors::engine::key_value::metered::MeteredStores;
-use dfs_actors::heartbeat::HeartbeatArguments;
-use dfs_actors::listener::Gate;
-use dfs_actors::meter::{Meter, MethodReport};
-use dfs_actors::namespace::NamespaceArguments;
-use dfs_actors::supervisor::TreeStatus;
+use dfs_actors::metadata::namespace::NamespaceArguments;
+use dfs_actors::runtime::listener::Gate;
+use dfs_actors::runtime::meter::{Meter, MethodReport};
+use dfs_actors::runtime::supervisor::TreeStatus;
+use dfs_actors::storage::backup_actor::BackupArguments;
+use dfs_actors::storage::heartbeat::HeartbeatArguments;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::Service;
 use dfs_core::wire::metadata::{NodeDescription, NodeWork, RequestCount};
+use dfs_engine::disk::metered::MeteredDisk;
+use dfs_engine::key_value::metered::MeteredStores;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::World;
 use std::net::SocketAddr;

@@ -3,9 +3,9 @@
 use crate::environment::Environment;
 use crate::node::{StartError, lock};
 use crate::settings::{NodeSettings, RoleSettings};
-use dfs_actors::engine::disk::directory::open_to_read;
-use dfs_actors::engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
 use dfs_core::id::NodeId;
+use dfs_engine::disk::directory::open_to_read;
+use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;

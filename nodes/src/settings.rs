@@ -12,7 +12,7 @@ mod layer;
 mod log_filter;
 mod value;
 
-pub use dfs_actors::engine::key_value::fjall::CACHE_DEFAULT;
+pub use dfs_engine::key_value::fjall::CACHE_DEFAULT;
 pub use error::{Origin, SettingsError};
 pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;

@@ -2,19 +2,19 @@
 //! after a failure.
 
 use crate::parts::{NodeParts, RoleParts};
-use dfs_actors::backup_actor::{BackupActor, BackupArguments};
-use dfs_actors::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
-use dfs_actors::heartbeat::{HeartbeatActor, HeartbeatArguments};
-use dfs_actors::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
-use dfs_actors::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
-use dfs_actors::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
-use dfs_actors::node_watcher::{self, BackupNodes, NodeWatcher, WatcherArguments};
-use dfs_actors::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
-use dfs_actors::repair_scheduler::{RepairArguments, RepairScheduler};
-use dfs_actors::replicator::ReplicatorActor;
-use dfs_actors::scrub_actor::{ScrubActor, ScrubArguments};
-use dfs_actors::seat::Seat;
-use dfs_actors::supervisor::{Child, Intensity, Strategy, Tree};
+use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
+use dfs_actors::metadata::node_watcher::{self, BackupNodes, NodeWatcher, WatcherArguments};
+use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
+use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
+use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
+use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
+use dfs_actors::runtime::seat::Seat;
+use dfs_actors::runtime::supervisor::{Child, Intensity, Strategy, Tree};
+use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
+use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
+use dfs_actors::storage::heartbeat::{HeartbeatActor, HeartbeatArguments};
+use dfs_actors::storage::replicator::ReplicatorActor;
+use dfs_actors::storage::scrub_actor::{ScrubActor, ScrubArguments};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use crate::scenario::check_tasks;
 use crate::test_cluster::ACTORS_STAY;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
-use dfs_actors::supervisor::GaveUp;
+use dfs_actors::runtime::supervisor::GaveUp;
 use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::metadata::{DescribeNode, Health, WhoLeads};

@@ -22,7 +22,7 @@ mod rot;
 pub use durable::{DurableDisk, DurableFile, JournalPosition};
 
 use crate::random::{Random, Seed};
-use dfs_actors::engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
 use fault::FaultInjector;
 use file::SimFile;
 use names::Names;

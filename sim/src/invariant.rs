@@ -37,8 +37,8 @@ use crate::inspect::{ClusterView, InspectedNode, InspectionDepth, Inspector};
 use crate::oracle::AcknowledgedFile;
 use crate::verdict::{Failure, Tally};
 use destroyed_copies::DestroyedCopies;
-use dfs_actors::engine::chunk_store::inspect::{RecordCondition, RecordKey};
 use dfs_core::id::NodeId;
+use dfs_engine::chunk_store::inspect::{RecordCondition, RecordKey};
 
 trait Invariant {
     /// The name of the invariant in reports.

@@ -8,7 +8,7 @@ mod table;
 
 use crate::disk::Crash;
 use crate::random::Random;
-use dfs_actors::engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pairs};
+use dfs_engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pairs};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -13,8 +13,8 @@ use crate::process::Process;
 use crate::random::{Random, Seed, SeededEntropy};
 use crate::trace::Trace;
 use crate::verdict::Tally;
-use dfs_actors::engine::disk::Disk;
-use dfs_actors::engine::key_value::KeyValueStores;
+use dfs_engine::disk::Disk;
+use dfs_engine::key_value::KeyValueStores;
 use dfs_transport::world::{Entropy, Scope, World};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -323,7 +323,7 @@ impl std::fmt::Debug for MachineResources {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_actors::engine::key_value::{Batch, Durability};
+    use dfs_engine::key_value::{Batch, Durability};
     use quinn::udp::{RecvMeta, Transmit};
     use std::io::IoSliceMut;
     use std::sync::atomic::{AtomicU32, Ordering};

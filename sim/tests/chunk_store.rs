@@ -1,7 +1,7 @@
 //! The chunk store works on simulated disks, where its durable chunks survive power cuts.
 
-use dfs_actors::engine::chunk_store::conformance::{self, Place, Wanted};
 use dfs_core::id::Epoch;
+use dfs_engine::chunk_store::conformance::{self, Place, Wanted};
 use dfs_sim::disk::{Crash, SimDisk};
 use dfs_sim::key_value::ModelStores;
 use dfs_sim::offload::{SimOffload, WorkDelays};

@@ -9,20 +9,21 @@ use std::process::Command;
 const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-core", &[]),
     ("dfs-transport", &["dfs-core"]),
-    ("dfs-actors", &["dfs-core", "dfs-transport"]),
+    ("dfs-engine", &["dfs-core", "dfs-transport"]),
+    ("dfs-actors", &["dfs-core", "dfs-transport", "dfs-engine"]),
     ("dfs-client", &["dfs-core", "dfs-transport"]),
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
-    ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client"]),
+    ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client"]),
     ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes"]),
-    ("dfs-sim", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client", "dfs-nodes"]),
-    ("dfs-tests", &["dfs-core", "dfs-transport", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli"]),
+    ("dfs-sim", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes"]),
+    ("dfs-tests", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli"]),
 ];
 
 /// For each of these libraries, the only crates that may use it.
 const OWNERS: &[(&str, &[&str])] = &[
-    ("openraft", &["dfs-actors"]),
+    ("openraft", &["dfs-engine"]),
     ("ractor", &["dfs-actors"]),
-    ("fjall", &["dfs-actors"]),
+    ("fjall", &["dfs-engine"]),
     ("fuser", &["dfs-mount"]),
     ("rcgen", &["dfs-transport"]),
     ("clap", &["dfs-cli", "dfs-sim"]),
@@ -91,31 +92,26 @@ fn there_is_one_tls_provider() {
     }
 }
 
-/// The engine must not depend on actors, so that it can be tested, simulated and replaced without them.
-#[test]
-fn the_engine_does_not_use_actors() {
-    let engine = Path::new(env!("CARGO_MANIFEST_DIR")).join("../actors/src/engine");
-    let mut directories = vec![engine.clone()];
-    let mut files_read = 0;
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(&directory).expect("the engine's directory is readable") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                directories.push(path);
-                continue;
-            }
-            files_read += 1;
-            let text = std::fs::read_to_string(&path).expect("source text");
-            for (number, line) in text.lines().enumerate() {
-                let place = || format!("{}:{}: {line}", path.display(), number + 1);
-                assert!(!line.contains("ractor"), "{}", place());
-                let outside = line
-                    .split("crate::")
-                    .skip(1)
-                    .find(|path| !["engine", "meter"].iter().any(|allowed| path.starts_with(allowed)));
-                assert!(outside.is_none(), "{}", place());
-            }
-        }
+/// Fails if a source file under `path` contains `text`.
+fn assert_absent(path: &Path, text: &str) {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).expect("the directory is readable");
+        return entries.for_each(|entry| assert_absent(&entry.expect("an entry").path(), text));
     }
-    assert!(files_read > 20, "the engine is in another directory");
+    let source = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(!source.contains(text), "{} must not use {text}", path.display());
+}
+
+#[test]
+fn folders_do_not_use_the_folders_above_them() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for (folder, others) in [
+        ("actors/src/runtime", &["metadata", "storage"][..]),
+        ("actors/src/metadata", &["storage"]),
+        ("actors/src/storage", &["metadata"]),
+        ("cli/src/local", &["verb", "lab"]),
+        ("cli/src/view", &["verb"]),
+    ] {
+        others.iter().for_each(|other| assert_absent(&root.join(folder), &format!("crate::{other}::")));
+    }
 }

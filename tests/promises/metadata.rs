@@ -3,8 +3,8 @@
 use crate::cluster::{Cluster, bytes, finish, wait_until};
 use crate::health::fast_cluster;
 use crate::metrics::{metrics, value};
-use dfs_actors::engine::disk::directory::DirectoryDisk;
-use dfs_actors::engine::raft::inspect;
+use dfs_engine::disk::directory::DirectoryDisk;
+use dfs_engine::raft::inspect;
 use std::io::Write;
 use std::process::Child;
 use std::sync::atomic::{AtomicBool, Ordering};

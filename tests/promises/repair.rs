@@ -1,13 +1,13 @@
 //! Tests that missing copies of chunks are replaced automatically.
 
 use crate::cluster::{Cluster, bytes, wait_until, wait_within};
-use dfs_actors::engine::disk::directory::DirectoryDisk;
-use dfs_actors::engine::key_value::KeyValueStores;
-use dfs_actors::engine::key_value::fjall::FjallStores;
-use dfs_actors::engine::raft::inspect::{self, StoreView};
 use dfs_core::id::NodeId;
 use dfs_core::meta::{self, CopyChange, ReceiptRecord};
 use dfs_core::wire::membership::CopyReason;
+use dfs_engine::disk::directory::DirectoryDisk;
+use dfs_engine::key_value::KeyValueStores;
+use dfs_engine::key_value::fjall::FjallStores;
+use dfs_engine::raft::inspect::{self, StoreView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

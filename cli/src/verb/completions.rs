@@ -1,8 +1,8 @@
 //! `completions`: generates shell completions.
 
-use crate::command_line::CommandLine;
-use crate::failure::Failure;
-use crate::output::print_bytes;
+use crate::command::command_line::CommandLine;
+use crate::command::failure::Failure;
+use crate::view::output::print_bytes;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 

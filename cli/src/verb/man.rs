@@ -1,8 +1,8 @@
 //! `man`: generates manual pages from the texts of `--help`.
 
-use crate::command_line::CommandLine;
-use crate::failure::Failure;
-use crate::output::{note, print_bytes};
+use crate::command::command_line::CommandLine;
+use crate::command::failure::Failure;
+use crate::view::output::{note, print_bytes};
 use clap::{Args, Command, CommandFactory};
 use clap_mangen::Man;
 use std::fs;
@@ -70,7 +70,7 @@ fn write(directory: &Path, pages: &[ManualPage]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::Exit;
+    use crate::command::exit::Exit;
 
     #[test]
     fn every_verb_has_a_page_with_its_examples() {

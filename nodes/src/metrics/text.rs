@@ -1,6 +1,6 @@
 //! Writes metrics in Prometheus' text format, version 0.0.4.
 
-use dfs_actors::meter::{BUCKETS_US, Distribution};
+use dfs_engine::histogram::{BUCKETS_US, Distribution};
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ impl Display for Labels<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_actors::meter::Histogram;
+    use dfs_engine::histogram::Histogram;
 
     #[test]
     fn the_text_follows_the_format_of_prometheus() {

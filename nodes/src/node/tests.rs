@@ -3,8 +3,6 @@
 use super::*;
 use crate::settings::{CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, SNAPSHOT_ENTRIES_DEFAULT};
 use bytes::Bytes;
-use dfs_actors::engine::disk::Disk;
-use dfs_actors::engine::key_value::fjall::FjallStores;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, Role, UploadNonce};
 use dfs_core::limit::STORE_READS_PER_CLIENT_MAX;
@@ -21,6 +19,8 @@ use dfs_core::wire::metadata::{
     ChunkReport, CommitFile, CreateFile, FileInfo, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage, Replace,
     WhoLeads,
 };
+use dfs_engine::disk::Disk;
+use dfs_engine::key_value::fjall::FjallStores;
 use dfs_transport::authority::Authority;
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
@@ -83,7 +83,7 @@ impl TestCluster {
     }
 
     async fn start(&self, settings: NodeSettings) -> Node {
-        let disk = Arc::new(dfs_actors::engine::disk::directory::DirectoryDisk::open(&settings.data).unwrap());
+        let disk = Arc::new(dfs_engine::disk::directory::DirectoryDisk::open(&settings.data).unwrap());
         self.start_on(settings, disk).await
     }
 

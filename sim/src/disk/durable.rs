@@ -6,7 +6,7 @@
 use super::SimDisk;
 use super::file_content::FileContent;
 use super::page::PAGE_BYTES;
-use dfs_actors::engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
+use dfs_engine::disk::{Disk, DiskFile, DiskLock, DiskSpace};
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;

@@ -104,7 +104,7 @@ impl SimDisk {
     /// Makes a random share of all reads return too few bytes from now on. `ppm` is that share in parts per million.
     ///
     /// This affects single reads of the operating system.
-    /// [`DiskFile::read_at`](dfs_actors::engine::disk::DiskFile::read_at) repeats them until it has all bytes, with the
+    /// [`DiskFile::read_at`](dfs_engine::disk::DiskFile::read_at) repeats them until it has all bytes, with the
     /// same code as in production.
     pub fn set_short_reads(&self, ppm: u32) {
         self.state().faults.short_reads_ppm = ppm;

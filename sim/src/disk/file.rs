@@ -3,7 +3,7 @@
 use super::SimDisk;
 use super::file_content::FileContent;
 use super::page::PAGE_BYTES;
-use dfs_actors::engine::disk::{DiskFile, read_full};
+use dfs_engine::disk::{DiskFile, read_full};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;

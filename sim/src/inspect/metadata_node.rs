@@ -3,9 +3,9 @@
 use super::state_tables::{StateTables, TableReader};
 use super::{InspectedNode, MetadataNodeView};
 use crate::verdict::Failure;
-use dfs_actors::engine::raft::inspect::{self, StoreView, StoredLog};
 use dfs_core::id::ChunkId;
 use dfs_core::meta::{KnownChunk, KnownPage, known_chunks};
+use dfs_engine::raft::inspect::{self, StoreView, StoredLog};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

@@ -3,7 +3,6 @@
 //! This module derives nothing from the tables. Invariants compare the tables with each other and derive what they need
 //! themselves.
 
-use dfs_actors::engine::key_value::{KeyValueView, pages};
 use dfs_core::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
 use dfs_core::meta::inspect::{
     Counters, DirectoryRecord, ExtentRecord, FileRecord, FileState, FreedContent, GroupRecord, ReceiptRecord,
@@ -12,6 +11,7 @@ use dfs_core::meta::inspect::{
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
 use dfs_core::repair::RecordedNeed;
 use dfs_core::time::ClusterTime;
+use dfs_engine::key_value::{KeyValueView, pages};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::Arc;

@@ -3,9 +3,7 @@
 use super::{InspectedNode, RecordKey, StorageNodeView};
 use crate::disk::{DurableDisk, DurableFile, JournalPosition};
 use crate::verdict::Failure;
-use dfs_actors::engine::chunk_store::inspect::{
-    Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments,
-};
+use dfs_engine::chunk_store::inspect::{Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;

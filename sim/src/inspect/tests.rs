@@ -10,11 +10,6 @@ use crate::trace::Trace;
 use crate::verdict::Tally;
 use crate::world::{MachineResources, SimWorld, WorldSettings};
 use bytes::Bytes;
-use dfs_actors::engine::chunk_store::conformance::{Place, chunk, content, open, put};
-use dfs_actors::engine::chunk_store::inspect::RecordCondition;
-use dfs_actors::engine::chunk_store::{BeginWrite, ChunkStore};
-use dfs_actors::engine::key_value::{Batch, Durability};
-use dfs_actors::engine::raft::inspect::{StoreView, StoredLog};
 use dfs_client::UploadRequest;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{ClusterId, Epoch, FileId, RequestId, UploadNonce};
@@ -25,6 +20,11 @@ use dfs_core::time::{ClusterTime, WallTime};
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{CommitFile, CreateFile, DeleteFile, FileTarget, Replace};
+use dfs_engine::chunk_store::conformance::{Place, chunk, content, open, put};
+use dfs_engine::chunk_store::inspect::RecordCondition;
+use dfs_engine::chunk_store::{BeginWrite, ChunkStore};
+use dfs_engine::key_value::{Batch, Durability};
+use dfs_engine::raft::inspect::{StoreView, StoredLog};
 
 const SIZE: u32 = 100_000;
 

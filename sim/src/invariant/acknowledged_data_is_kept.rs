@@ -12,9 +12,9 @@
 use super::{Evidence, Invariant};
 use crate::inspect::NewestState;
 use crate::oracle::AcknowledgedFile;
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::ChunkIndex;
 use dfs_core::meta::KnownChunk;
+use dfs_engine::chunk_store::inspect::RecordKey;
 
 #[derive(Default)]
 pub(super) struct AcknowledgedDataIsKept;

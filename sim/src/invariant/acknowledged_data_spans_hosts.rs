@@ -7,10 +7,10 @@
 //! Zones are not checked, because they change during a run.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::ChunkIndex;
 use dfs_core::meta::NodeRecord;
 use dfs_core::wire::metadata::NodeMode;
+use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeSet;
 
 #[derive(Default)]

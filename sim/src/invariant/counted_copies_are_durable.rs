@@ -7,7 +7,7 @@
 //! Copies that the simulator destroyed are exempt, even if the metadata lists them again later.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
+use dfs_engine::chunk_store::inspect::RecordKey;
 
 #[derive(Default)]
 pub(super) struct CountedCopiesAreDurable;

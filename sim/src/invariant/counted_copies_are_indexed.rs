@@ -2,13 +2,13 @@
 //!
 //! A storage node finds chunks through an index of its segment files. Every record before the last checkpoint must be
 //! in the index. The node searches the files for later records when it starts
-//! (`actors/src/engine/chunk_store/index.rs`). A record that is neither indexed nor found by that search is undamaged
+//! (`engine/src/chunk_store/index.rs`). A record that is neither indexed nor found by that search is undamaged
 //! but cannot be read. Users do not notice, because they read another copy.
 //!
 //! Indexes are only read from running nodes, and only in full inspections.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
+use dfs_engine::chunk_store::inspect::RecordKey;
 
 #[derive(Default)]
 pub(super) struct CountedCopiesAreIndexed;

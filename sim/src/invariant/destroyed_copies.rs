@@ -4,8 +4,8 @@
 //! copies.
 
 use crate::inspect::WholeRecords;
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::NodeId;
+use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]

@@ -6,9 +6,9 @@
 //! term, one per index. So two different entries with the same term and index prove that there were two leaders.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::raft::inspect::LogPlace;
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeId;
+use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -11,9 +11,9 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::MetadataNodeView;
-use dfs_actors::engine::raft::inspect::LogPlace;
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeId;
+use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

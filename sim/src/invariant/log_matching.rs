@@ -7,8 +7,8 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::MetadataNodeView;
-use dfs_actors::engine::raft::inspect::{LogPlace, StoredEntry};
 use dfs_core::checksum::Digest;
+use dfs_engine::raft::inspect::{LogPlace, StoredEntry};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

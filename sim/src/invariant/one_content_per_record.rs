@@ -8,8 +8,8 @@
 //! Only undamaged durable records are compared, because others were never acknowledged.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::checksum::Digest;
+use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

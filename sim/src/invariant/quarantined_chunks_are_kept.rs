@@ -1,8 +1,8 @@
 //! Chunks of files that a recovery of the metadata has lost stay on their disks. A newer backup may still be found.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::NodeId;
+use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::BTreeSet;
 
 #[derive(Default)]

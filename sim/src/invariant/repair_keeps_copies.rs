@@ -8,8 +8,8 @@
 //! not see changes that were undone in between.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
 use dfs_core::id::{Incarnation, NodeId, StoreId};
+use dfs_engine::chunk_store::inspect::RecordKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default number of copies in simulated clusters.

@@ -6,8 +6,8 @@
 //! also finds a batch with another effect than its single entries, and an incomplete snapshot.
 
 use super::{Evidence, Invariant};
-use dfs_actors::engine::raft::inspect::LogPlace;
 use dfs_core::checksum::Digest;
+use dfs_engine::raft::inspect::LogPlace;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -2,8 +2,6 @@
 
 use super::*;
 use crate::inspect::{MetadataNodeView, NewestState, StateTables, StorageNodeView};
-use dfs_actors::engine::chunk_store::inspect::{Position, RecordCondition, RecordKey, StoredRecord};
-use dfs_actors::engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{
     BlobId, BootId, ChunkId, ChunkIndex, DirectoryId, Epoch, FileId, GroupIndex, Incarnation, NodeId, RequestId,
@@ -19,6 +17,8 @@ use dfs_core::repair::RecordedNeed;
 use dfs_core::time::{ClusterTime, WallTime};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileInfo, RemovalReason};
+use dfs_engine::chunk_store::inspect::{Position, RecordCondition, RecordKey, StoredRecord};
+use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
 use std::sync::Arc;
 
 #[derive(Clone, Default)]

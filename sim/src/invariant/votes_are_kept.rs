@@ -10,8 +10,8 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::MetadataNodeView;
-use dfs_actors::engine::raft::inspect::{LogPlace, StoredVote};
 use dfs_core::id::NodeId;
+use dfs_engine::raft::inspect::{LogPlace, StoredVote};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 

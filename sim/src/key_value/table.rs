@@ -1,6 +1,6 @@
 //! The rows of one simulated key-value store: all versions that open snapshots can still read, and the durable rows.
 
-use dfs_actors::engine::key_value::{Batch, Change, KeyValueError, Pairs, is_empty_range};
+use dfs_engine::key_value::{Batch, Change, KeyValueError, Pairs, is_empty_range};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;

@@ -178,5 +178,5 @@ fn stores_are_restored_from_a_copy() {
 
 #[test]
 fn model_stores_pass_the_conformance_tests() {
-    dfs_actors::engine::key_value::conformance::check(&*ModelStores::default().mount());
+    dfs_engine::key_value::conformance::check(&*ModelStores::default().mount());
 }

@@ -7,7 +7,7 @@
 use crate::disk::Crash;
 use crate::verdict::{AnyError, Verdict};
 use crate::world::{Machine, MachineResources, SimWorld};
-use dfs_actors::engine::key_value::{Batch, Durability};
+use dfs_engine::key_value::{Batch, Durability};
 use dfs_transport::world::Killed;
 use quinn::udp::{RecvMeta, Transmit};
 use std::collections::HashSet;

@@ -3,11 +3,11 @@
 use super::{Nodes, STEPS_SUCCEED, Stage, eventually, require};
 use crate::disk::SimDisk;
 use crate::verdict::{AnyError, Failure};
-use dfs_actors::engine::raft::inspect::{self, StoredLog};
 use dfs_core::id::NodeName;
 use dfs_core::meta::Command;
 use dfs_core::settings::SettingKey;
 use dfs_core::wire::metadata::{ClusterSummary, Health, StorageNodeInfo};
+use dfs_engine::raft::inspect::{self, StoredLog};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;

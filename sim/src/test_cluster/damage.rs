@@ -6,9 +6,9 @@ use crate::disk::{Crash, SimDisk};
 use crate::fault::FaultKind;
 use crate::inspect::{payload_place, whole_records};
 use crate::verdict::{AnyError, Verdict};
-use dfs_actors::engine::chunk_store::DIRECTORY;
-use dfs_actors::engine::chunk_store::inspect::{segment_path, segments};
 use dfs_core::id::{ChunkIndex, FileId};
+use dfs_engine::chunk_store::DIRECTORY;
+use dfs_engine::chunk_store::inspect::{segment_path, segments};
 use std::io;
 
 /// The bit of a byte that [`TestCluster::flip_bit`] flips.

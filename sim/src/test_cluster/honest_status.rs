@@ -7,13 +7,13 @@
 use super::TestCluster;
 use crate::inspect::{ClusterView, whole_records};
 use crate::verdict::{AnyError, Failure, Verdict};
-use dfs_actors::engine::chunk_store::inspect::RecordKey;
-use dfs_actors::engine::raft::inspect::commands;
 use dfs_client::Client;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::meta::Command;
 use dfs_core::wire::membership::OrderOutcome;
 use dfs_core::wire::metadata::ClusterSummary;
+use dfs_engine::chunk_store::inspect::RecordKey;
+use dfs_engine::raft::inspect::commands;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

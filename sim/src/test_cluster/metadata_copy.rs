@@ -9,7 +9,7 @@ use crate::disk::{Crash, SimDisk};
 use crate::fault::FaultKind;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::MachineSnapshot;
-use dfs_actors::engine::raft::inspect::{self, StoredLog};
+use dfs_engine::raft::inspect::{self, StoredLog};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -1,13 +1,13 @@
 //! Storage nodes check their copies when a client asks for it.
 
 use super::*;
-use dfs_actors::engine::disk::directory::DirectoryDisk;
-use dfs_actors::engine::disk::{DiskFile, DiskLock, DiskSpace};
 use dfs_core::id::RequestId;
 use dfs_core::settings::{SettingChange, SettingKey};
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::ChangeSettings;
+use dfs_engine::disk::directory::DirectoryDisk;
+use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,9 +1,9 @@
 //! Tests of actors that fail, and are restarted or end their node.
 
 use super::*;
-use dfs_actors::engine::disk::directory::DirectoryDisk;
-use dfs_actors::engine::disk::{DiskFile, DiskLock, DiskSpace};
 use dfs_core::wire::metadata::{ActorInfo, DescribeNode};
+use dfs_engine::disk::directory::DirectoryDisk;
+use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -111,7 +111,7 @@ async fn an_actor_that_keeps_failing_ends_its_node_with_the_reason() {
 
 #[test]
 fn an_index_that_was_found_damaged_is_built_again() {
-    use dfs_actors::engine::key_value::{Batch, Durability, KeyValueStores};
+    use dfs_engine::key_value::{Batch, Durability, KeyValueStores};
     let directory = tempfile::tempdir().unwrap();
     let disk = DirectoryDisk::open(directory.path()).unwrap();
     let stores = FjallStores::new(&directory.path().join("stores"));

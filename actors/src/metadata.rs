@@ -1,0 +1,8 @@
+//! The actors of a metadata node. They never touch the bytes of files.
+
+pub mod event_log;
+pub mod namespace;
+pub mod node_watcher;
+pub mod raft_actor;
+pub mod repair_scheduler;
+mod token_issuer;

@@ -1,0 +1,60 @@
+//! Collects the decisions of the metadata leader, and writes them to the metadata in batches.
+//!
+//! No decision waits for its event. So a leader that fails can lose the events of its last second.
+
+use dfs_core::id::NodeId;
+use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
+use dfs_core::meta::RecordEvents;
+use dfs_core::wire::metadata::Event;
+use dfs_engine::raft::RaftHandle;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::WallClock;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Longer texts are cut, so that a page of events fits into a log entry.
+const TEXT_BYTES_MAX: usize = 1500;
+
+/// The events that are not written yet. Clones share them.
+#[derive(Clone)]
+pub struct EventLog {
+    clock: Arc<dyn WallClock>,
+    waiting: Arc<Mutex<Vec<Event>>>,
+}
+
+impl EventLog {
+    /// Creates an empty log.
+    #[must_use]
+    pub fn new(clock: Arc<dyn WallClock>) -> EventLog {
+        EventLog { clock, waiting: Arc::default() }
+    }
+
+    /// Adds an event, which may be about a storage node.
+    pub fn add(&self, kind: &str, node: Option<NodeId>, mut text: String) {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        let mut waiting = self.waiting.lock();
+        if (waiting.len() as u64) < EVENTS_KEPT_MAX {
+            waiting.push(Event { at: self.clock.now(), kind: kind.to_owned(), node, text });
+        }
+    }
+
+    /// Drops the waiting events of a leader that has lost its leadership. They would come after those of its successor.
+    pub(crate) fn clear(&self) {
+        self.waiting.lock().clear();
+    }
+
+    /// Writes the events while this node is the leader.
+    pub(crate) async fn write(self, raft: RaftHandle) {
+        loop {
+            sleep(WRITE_INTERVAL).await;
+            let events = std::mem::take(&mut *self.waiting.lock());
+            for page in events.chunks(EVENTS_PAGE_MAX) {
+                if let Err(refusal) = raft.write(RecordEvents { events: page.to_vec() }).await {
+                    tracing::debug!(%refusal, "events were not recorded");
+                }
+            }
+        }
+    }
+}

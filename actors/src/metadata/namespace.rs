@@ -1,0 +1,234 @@
+//! `NamespaceActor`: serves the requests of clients about files, directories and the cluster.
+//!
+//! The actor has no data of its own: the Raft engine stores the metadata. Each request runs in its own task, which uses
+//! the Raft engine and the `NodeWatcher`. In the supervision tree of a metadata node, the actor starts after the
+//! `NodeWatcher`. It serves up to [`METADATA_REQUESTS_MAX`] requests at the same time, and up to
+//! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client. Long results are divided into pages.
+//!
+//! The leader sends keep-alives while it works on a request. Metadata nodes that are not the leader forward requests of
+//! clients that cannot reach it.
+//!
+//! Before a read, the leader confirms with a majority that it still leads (read index, section 6.4 of Ongaro's
+//! dissertation on Raft). This makes reads linearizable. The leader also chooses the storage nodes for new chunks,
+//! because only the leader knows which nodes are healthy.
+
+mod forward;
+mod location;
+mod operation;
+mod overview;
+mod small_file;
+mod upload;
+
+pub use small_file::IdPool;
+
+use crate::metadata::event_log::EventLog;
+use crate::metadata::node_watcher::{FreedSpace, WatcherHandle};
+use crate::metadata::repair_scheduler::RepairHandle;
+use crate::runtime::listener::{AdmittedRequest, Route};
+use crate::runtime::seat::Seat;
+use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
+use dfs_core::meta;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{
+    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
+    DeleteFile, DeleteFiles, DiscardUnknown, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted,
+    ListEvents, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory,
+    MoveName, NodeHistory, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload,
+    SetAttributes, SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+};
+use dfs_core::wire::request::NAMESPACE;
+use dfs_engine::raft::RaftHandle;
+use dfs_transport::endpoint::{Endpoint, InboundRequest};
+use dfs_transport::world::{Entropy, Scope};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::future::Future;
+
+/// The requests that are served even if the metadata is an old copy. They show what has happened.
+const DIAGNOSIS: [u8; 7] = [
+    WhoLeads::METHOD,
+    ClusterStatus::METHOD,
+    ListNodes::METHOD,
+    NodeHistory::METHOD,
+    ListEvents::METHOD,
+    ShowSettings::METHOD,
+    ForwardRequest::METHOD,
+];
+
+/// A message to the [`NamespaceActor`].
+pub enum NamespaceMessage {
+    /// Serve this request of a client.
+    Serve(AdmittedRequest),
+}
+
+/// Creates the route by which the `ListenerActor` passes requests about files and the cluster to the
+/// [`NamespaceActor`]. `seat` refers to that actor.
+///
+/// Clients send most of them. Storage nodes also use this route to find the metadata leader.
+#[must_use]
+pub fn route(seat: &Seat<NamespaceMessage>) -> Route {
+    Route::new(NAMESPACE, "NamespaceActor", METADATA_REQUESTS_MAX, seat, NamespaceMessage::Serve)
+        .shared(METADATA_REQUESTS_PER_CLIENT_MAX)
+}
+
+/// The actor that serves requests about files, directories and the cluster.
+pub struct NamespaceActor;
+
+/// The arguments for starting a [`NamespaceActor`].
+#[derive(Clone)]
+pub struct NamespaceArguments {
+    /// Runs the tasks that serve the requests.
+    pub scope: Scope,
+    /// The Raft engine, which stores the metadata.
+    pub raft: RaftHandle,
+    /// The network endpoint of this node, for requests that are forwarded to the leader.
+    pub endpoint: Endpoint,
+    /// Knows which storage nodes are healthy and can store new chunks.
+    pub watcher: WatcherHandle,
+    /// Knows how far the repair of missing copies has progressed.
+    pub repair: RepairHandle,
+    /// Knows what the freeing of space waits for.
+    pub freed: FreedSpace,
+    /// The source of random numbers for the choice of storage nodes.
+    pub entropy: Entropy,
+    /// Ids of file versions for small files.
+    pub ids: IdPool,
+    /// Records decisions for operators.
+    pub events: EventLog,
+}
+
+impl Actor for NamespaceActor {
+    type Msg = NamespaceMessage;
+    type State = NamespaceArguments;
+    type Arguments = NamespaceArguments;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<NamespaceMessage>,
+        arguments: NamespaceArguments,
+    ) -> Result<NamespaceArguments, ActorProcessingErr> {
+        Ok(arguments)
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<NamespaceMessage>,
+        message: NamespaceMessage,
+        state: &mut NamespaceArguments,
+    ) -> Result<(), ActorProcessingErr> {
+        let NamespaceMessage::Serve(admitted) = message;
+        let arguments = state.clone();
+        admitted.serve(&state.scope, |inbound| async move { arguments.serve(inbound).await });
+        Ok(())
+    }
+}
+
+impl NamespaceArguments {
+    async fn serve(&self, inbound: InboundRequest) {
+        let (raft, client) = (&self.raft, &*inbound.peer.name.clone());
+        if !DIAGNOSIS.contains(&inbound.method)
+            && let Err(refusal) = raft.check_history()
+        {
+            return drop(inbound.exchange.refuse(refusal).await);
+        }
+        match inbound.method {
+            CreateFile::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
+            AllocateGroup::METHOD => {
+                respond(inbound, |request, deadline| self.allocate(request, client, deadline)).await;
+            }
+            CommitFile::METHOD => respond(inbound, |request: CommitFile, _| self.commit(request)).await,
+            PrepareFile::METHOD => respond(inbound, |request, deadline| self.prepare(request, client, deadline)).await,
+            StoreFile::METHOD => respond(inbound, |request, _| self.store(request, client)).await,
+            ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request)).await,
+            LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
+            StatFile::METHOD => {
+                respond(inbound, |StatFile { target }, _| raft.look_up(move |view| meta::stat(view, &target))).await;
+            }
+            ListFiles::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::list(view, &request))).await;
+            }
+            ListLevel::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::list_level(view, &request))).await;
+            }
+            ListUploads::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::list_uploads(view, &request))).await;
+            }
+            ListDeleted::METHOD => {
+                respond(inbound, |request, _| {
+                    let now = raft.cluster_time();
+                    raft.read(move |view| meta::list_deleted(view, now, &request))
+                })
+                .await;
+            }
+            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client)).await,
+            OpenFile::METHOD => respond(inbound, |request, _| self.open(request, client)).await,
+            DeleteFile::METHOD => respond(inbound, |request: DeleteFile, _| raft.write(request)).await,
+            DeleteFiles::METHOD => respond(inbound, |request: DeleteFiles, _| raft.write(request)).await,
+            MoveName::METHOD => respond(inbound, |request: MoveName, _| raft.write(request)).await,
+            MakeDirectory::METHOD => respond(inbound, |request: MakeDirectory, _| raft.write(request)).await,
+            RemoveDirectory::METHOD => respond(inbound, |request: RemoveDirectory, _| raft.write(request)).await,
+            CopyFile::METHOD => respond(inbound, |request: CopyFile, _| raft.write(request)).await,
+            SetAttributes::METHOD => respond(inbound, |request: SetAttributes, _| raft.write(request)).await,
+            FindEntry::METHOD => {
+                respond(inbound, |FindEntry { name }, _| raft.look_up(move |view| meta::find_entry(view, &name))).await;
+            }
+            ListExtents::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::list_extents(view, &request))).await;
+            }
+            WhoLeads::METHOD => respond(inbound, |WhoLeads {}, _| async { Ok(raft.leadership()) }).await,
+            ListNodes::METHOD => respond(inbound, |request, deadline| self.nodes(request, deadline)).await,
+            ClusterStatus::METHOD => respond(inbound, |ClusterStatus {}, deadline| self.overview(deadline)).await,
+            NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
+            ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
+            ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
+            ChangeSettings::METHOD => respond(inbound, |request, _| self.change_settings(request, client)).await,
+            SetNodeMode::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
+            SetReplication::METHOD => respond(inbound, |request: SetReplication, _| raft.write(request)).await,
+            ShowReplication::METHOD => {
+                respond(inbound, |ShowReplication { name }, _| {
+                    raft.read(move |view| meta::show_replication(view, &name))
+                })
+                .await;
+            }
+            ListEvents::METHOD => {
+                respond(inbound, |ListEvents { first }, _| raft.read(move |view| meta::events(view, first))).await;
+            }
+            FindReceipts::METHOD => {
+                respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
+            }
+            ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
+            CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
+            AddMetadataNode::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
+            RemoveMetadataNode::METHOD => respond(inbound, |request, _| self.remove_member(request, client)).await,
+            DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
+            ReadBackup::METHOD => {
+                respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;
+            }
+            ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
+            _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
+        }
+    }
+}
+
+/// Decodes a request, runs `answer` until the deadline, and sends its reply or the reason for refusing the request. The
+/// sender receives keep-alives meanwhile.
+async fn respond<R, F>(mut inbound: InboundRequest, answer: impl FnOnce(R, tokio::time::Instant) -> F)
+where
+    R: Request,
+    F: Future<Output = Result<R::Reply, Refusal>>,
+{
+    let deadline = inbound.deadline;
+    let answered = match inbound.decode::<R>() {
+        Ok(request) => {
+            // Without the box, every request would copy as many bytes as the largest future has, several times.
+            let answered = tokio::time::timeout_at(deadline, Box::pin(answer(request, deadline)));
+            inbound.exchange.keep_alive_while(answered).await.unwrap_or(Err(Refusal::DeadlineExceeded))
+        }
+        Err(refusal) => Err(refusal),
+    };
+    match answered {
+        // If the client has disconnected, it repeats the request when it still needs the reply.
+        Ok(reply) => drop(inbound.exchange.reply(&reply).await),
+        Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+    }
+}

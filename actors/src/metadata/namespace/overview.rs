@@ -1,0 +1,228 @@
+//! Serves requests about the state of the cluster and its nodes.
+
+use super::NamespaceArguments;
+use dfs_core::capacity::{self, NodeSpace, UsableSpace};
+use dfs_core::health::{self, Problem};
+use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
+use dfs_core::liveness::NodeStatus;
+use dfs_core::location::Domains;
+use dfs_core::meta::{self, NodeRecord, StateError, StorageNodes};
+use dfs_core::refusal::Refusal;
+use dfs_core::settings::ClusterSettings;
+use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::{
+    ClusterSummary, CountCopies, CountedCopies, Health, ListNodes, MetadataNodeInfo, NodeHealthHistory, NodeHistory,
+    NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
+};
+use dfs_engine::raft::StateView;
+use tokio::time::Instant;
+
+/// A backup of the metadata counts as recent for twice the interval between backups, and for this time in addition.
+const BACKUP_LATE_MS: u64 = 2 * 60 * 1000;
+
+impl NamespaceArguments {
+    fn metadata_nodes(&self) -> Vec<MetadataNodeInfo> {
+        let leadership = self.raft.leadership();
+        let progress = self.raft.member_progress();
+        let leader = leadership.leader.map(|leader| leader.node);
+        let differing = self.raft.differing_members();
+        let describe = |address: NodeAddress| {
+            let progress = progress.get(&address.node);
+            MetadataNodeInfo {
+                address,
+                leads: leader == Some(address.node),
+                term: leadership.term,
+                matched: progress.and_then(|progress| progress.matched),
+                silent_ms: progress.and_then(|progress| progress.silent_ms),
+                votes: progress.is_none_or(|progress| progress.votes),
+                differs: differing.contains(&address.node),
+                fault: progress.and_then(|progress| progress.fault),
+            }
+        };
+        leadership.members.iter().copied().map(describe).collect()
+    }
+
+    async fn storage_nodes(&self, nodes: Vec<NodeRecord>, deadline: Instant) -> Result<Vec<StorageNodeInfo>, Refusal> {
+        let status = self.node_status(&nodes, deadline).await?;
+        let describe = |(record, status): (NodeRecord, NodeStatus)| StorageNodeInfo {
+            address: NodeAddress { node: record.node, address: record.address },
+            incarnation: record.incarnation,
+            store: record.store,
+            location: record.location,
+            mode: record.mode.at(self.raft.cluster_time()),
+            health: status.health,
+            silent_ms: status.silent.map(whole_milliseconds),
+            load: status.load,
+            slow_for: status.slow_for,
+            slow: status.slow,
+            unreachable: status.unreachable.clone(),
+        };
+        Ok(nodes.into_iter().zip(status).map(describe).collect())
+    }
+
+    async fn node_status(&self, nodes: &[NodeRecord], deadline: Instant) -> Result<Vec<NodeStatus>, Refusal> {
+        Ok(self.watcher.status(nodes.iter().map(|node| node.node).collect(), deadline).await?)
+    }
+
+    pub(super) async fn nodes(&self, request: ListNodes, deadline: Instant) -> Result<NodePage, Refusal> {
+        let after = request.after;
+        self.raft.read_index().await?;
+        let nodes = self.raft.storage_nodes();
+        let records: Vec<_> =
+            nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
+        let more = records.len() == NODES_PAGE_MAX;
+        let metadata = if after.is_none() { self.metadata_nodes() } else { Vec::new() };
+        Ok(NodePage { metadata, storage: self.storage_nodes(records, deadline).await?, more })
+    }
+
+    /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
+    pub(super) async fn count_copies(&self, request: CountCopies, deadline: Instant) -> Result<CountedCopies, Refusal> {
+        self.raft.read_index().await?;
+        let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
+        let status = self.node_status(&nodes, deadline).await?;
+        if status.iter().any(|node| node.health == Health::Unknown) {
+            return Err(Refusal::Unavailable);
+        }
+        let alive = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
+        let (known, time) = (self.raft.storage_nodes(), self.raft.cluster_time());
+        let alive =
+            alive.map(|(record, _)| (record.node, (record.mode.at(time), known.domains(record.node)))).collect();
+        self.raft.read_local(move |view| meta::count_copies(view, request, &alive)).await
+    }
+
+    pub(super) async fn history(&self, request: NodeHistory, deadline: Instant) -> Result<NodeHealthHistory, Refusal> {
+        self.raft.read_index().await?;
+        let status = self.watcher.status(vec![request.node], deadline).await?;
+        let changes = status.into_iter().next().map(|status| status.history).unwrap_or_default();
+        Ok(NodeHealthHistory { now: self.raft.cluster_time(), changes })
+    }
+
+    pub(super) async fn settings(&self) -> Result<ClusterSettings, Refusal> {
+        self.raft.look_up(|view| meta::cluster(view)).await?.map(|(_, settings)| settings).ok_or(Refusal::Unavailable)
+    }
+
+    /// Returns a summary of the cluster's health, size and repair. Only the leader can create the summary.
+    ///
+    /// # Errors
+    /// Returns a refusal if this node is not the leader, or cannot confirm that it still leads.
+    pub async fn overview(&self, deadline: Instant) -> Result<ClusterSummary, Refusal> {
+        let read = |view: &StateView| Ok::<_, StateError>((meta::cluster(view)?, meta::counters(view)?));
+        let (cluster, totals) = self.raft.read(read).await?;
+        let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
+        let leadership = self.raft.leadership();
+        let leader = leadership.leader.ok_or(Refusal::Unavailable)?;
+        let metadata = self.metadata_nodes();
+        let registered: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
+        let storage = self.node_status(&registered, deadline).await?;
+        let troubled = troubled(&registered, &storage, self.raft.cluster_time());
+        let in_state = |health| count(storage.iter().filter(|node| node.health == health).count());
+        let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
+        let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
+        let recent_ms = settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS);
+        let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
+        let mut problems = Vec::new();
+        problems.extend(totals.history.outdated_by.map(Problem::MetadataOutdated));
+        let refusing = self.endpoint.newer_storage_nodes();
+        let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
+        problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
+        let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
+        problems.extend(health::write_problems(&settings, totals.domains, &candidates));
+        let (capacity_bytes, available_bytes, usable) =
+            space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
+        let alive = registered.iter().zip(&storage).filter(|(_, status)| status.health == Health::Alive);
+        problems.extend(Problem::of_disks(alive.filter_map(|(record, status)| Some((record.node, status.load?)))));
+        let summary = ClusterSummary {
+            problems,
+            domains: Domains::count(&domains),
+            cluster: cluster.id,
+            history: cluster.history,
+            unknown_chunks: beating().map(|load| load.unknown_chunks).sum(),
+            unknown_bytes: beating().map(|load| load.unknown_bytes).sum(),
+            leader,
+            term: leadership.term,
+            applied: leadership.applied,
+            cluster_time: self.raft.cluster_time(),
+            backups: count(backup_ages().filter(|age_ms| *age_ms < recent_ms).count()),
+            backup_age_ms: backup_ages().min(),
+            metadata_nodes: count(metadata.len()),
+            metadata_responding: count(metadata.iter().filter(|node| node.replicates()).count()),
+            metadata_troubled: metadata
+                .iter()
+                .filter(|node| !node.responds() || !node.votes || node.differs || node.fault.is_some())
+                .cloned()
+                .collect(),
+            restorable_bytes: totals.removed_bytes,
+            delete_grace_ms: settings.delete_grace_ms,
+            pending_deletion_bytes: totals.freed_bytes,
+            freeing_waits: self.freed.wait(registered.iter().map(|node| node.node)).filter(|_| totals.freed_bytes > 0),
+            storage_nodes: count(storage.len()),
+            storage_alive: in_state(Health::Alive),
+            storage_suspect: in_state(Health::Suspect),
+            storage_dead: in_state(Health::Dead),
+            storage_troubled_more: count(troubled.len().saturating_sub(TROUBLED_NODES_MAX)),
+            storage_troubled: troubled.into_iter().take(TROUBLED_NODES_MAX).collect(),
+            files: totals.files,
+            file_bytes: totals.file_bytes,
+            open_uploads: totals.open_uploads,
+            capacity_bytes,
+            available_bytes,
+            usable,
+            replication: settings.replication,
+            pending_copies: beating().map(|load| load.pending_copies).sum(),
+            repair: self.repair.summary(deadline).await?,
+        };
+        Ok(summary.diagnosed())
+    }
+}
+
+/// Returns the size and the free space of the file systems of all live storage nodes, and the space that files can use.
+fn space<'n>(
+    known: &StorageNodes,
+    nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
+    replication: u8,
+) -> (u64, u64, UsableSpace) {
+    let alive = nodes.filter(|(_, status)| status.health == Health::Alive);
+    let describe = |(&NodeRecord { node, .. }, status): (&NodeRecord, &NodeStatus)| {
+        Some(NodeSpace { node, domains: known.domains(node), load: status.load? })
+    };
+    let mut nodes: Vec<NodeSpace> = alive.filter_map(describe).collect();
+    capacity::divide_shared(&mut nodes);
+    let capacity_bytes = nodes.iter().map(|node| node.load.capacity_bytes).sum();
+    let available_bytes = nodes.iter().map(|node| node.load.available_bytes).sum();
+    nodes.retain(|space| known.get(space.node).is_some_and(|record| record.mode.stays()));
+    (capacity_bytes, available_bytes, capacity::usable(&nodes, replication))
+}
+
+/// Returns the storage nodes that are silent, slow, not active, or refuse chunks. Dead nodes come first.
+fn troubled(nodes: &[NodeRecord], status: &[NodeStatus], now: ClusterTime) -> Vec<UnhealthyNode> {
+    let describe = |(record, status): (&NodeRecord, &NodeStatus)| UnhealthyNode {
+        address: NodeAddress { node: record.node, address: record.address },
+        health: status.health,
+        mode: record.mode.at(now),
+        changed: status.history.last().copied(),
+        silent_ms: status.silent.map(whole_milliseconds),
+        refuses_chunks: status.load.is_some_and(|load| load.refuses_chunks),
+        slow: status.slow,
+        unreachable: status.unreachable.clone(),
+    };
+    let is_well = |node: &UnhealthyNode| {
+        (node.health, node.mode) == (Health::Alive, NodeMode::Active)
+            && !node.refuses_chunks
+            && !node.slow
+            && node.unreachable.is_none()
+    };
+    let mut troubled: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_well(node)).collect();
+    let rank = |node: &UnhealthyNode| match node.health {
+        Health::Dead => 0,
+        Health::Suspect => 1,
+        Health::Alive => 2,
+        Health::Unknown => 3,
+    };
+    troubled.sort_by_key(|node| (rank(node), node.address.node));
+    troubled
+}
+
+fn count(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,162 @@
+//! Serves requests about uploads. The leader chooses the storage nodes, and the Raft state machine checks the choice.
+
+use super::NamespaceArguments;
+use crate::metadata::token_issuer::TokenIssuer;
+use dfs_core::id::{FileId, NodeId};
+use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
+use dfs_core::meta::{
+    self, Allocation, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
+};
+use dfs_core::placement::{self, PlacementGoal};
+use dfs_core::quorum::WriteQuorum;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    AllocateGroup, CommitFile, CreateFile, CreatedFile, FileInfo, FoundUpload, GroupPlacement, GroupReport,
+    LocateUpload, ResumeUpload, UploadGroup, UploadPage,
+};
+use dfs_engine::raft::StateView;
+use tokio::time::Instant;
+
+impl NamespaceArguments {
+    /// Chooses the storage nodes for a group of chunks. `size` is that of the file in bytes, if it is known.
+    pub(super) async fn choose(
+        &self,
+        replication: u8,
+        quorum: WriteQuorum,
+        excluded: &[NodeId],
+        size: Option<u64>,
+        deadline: Instant,
+    ) -> Result<Vec<NodeId>, Refusal> {
+        if size == Some(0) {
+            return Ok(Vec::new());
+        }
+        let registered = self.raft.storage_nodes();
+        let candidates = self.watcher.candidates(registered.staying().collect(), deadline).await?;
+        let goal = PlacementGoal { replication, quorum, hosts: registered.staying_hosts() };
+        let mut chosen = placement::choose(&candidates, goal, excluded, self.entropy.number());
+        // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
+        if chosen.is_err() {
+            self.raft.check_leadership()?;
+        }
+        if let Ok(nodes) = &mut chosen
+            && size.is_some_and(|size| size <= EAGER_CHUNK_BYTES_MAX.into())
+        {
+            placement::share_primary(nodes, &candidates, self.raft.cluster_time());
+        }
+        chosen
+    }
+
+    /// Returns the result of `read`, which finds out whether the leader has to choose storage nodes for a request.
+    /// Fails if this node is not the leader.
+    ///
+    /// If `read` fails on the local metadata, it is repeated after confirming the leadership, because a new leader may
+    /// not yet have applied the latest log entries.
+    pub(super) async fn placing<T: Send + 'static>(
+        &self,
+        read: impl Fn(&StateView) -> Result<T, MetadataError> + Clone + Send + 'static,
+    ) -> Result<T, Refusal> {
+        if !self.raft.is_leader() {
+            return Err(Refusal::NotLeader { leader: self.raft.leadership().leader });
+        }
+        match self.raft.read_local(read.clone()).await {
+            Ok(placing) => Ok(placing),
+            Err(_) => self.raft.read(read).await,
+        }
+    }
+
+    fn placement(&self, allocation: Allocation, client: &str) -> Result<GroupPlacement, Refusal> {
+        Ok(TokenIssuer::new(&self.raft)?.placement(allocation, client))
+    }
+
+    pub(super) async fn create(
+        &self,
+        request: CreateFile,
+        client: &str,
+        deadline: Instant,
+    ) -> Result<CreatedFile, Refusal> {
+        let asked = request.clone();
+        let placing = self.placing(move |view| meta::creation_state(view, &asked)).await?;
+        let created = match placing {
+            PlacementNeed::Done(created) => created,
+            PlacementNeed::Needed { replication, write_quorum } => {
+                self.raft.check_space().await?;
+                let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
+                self.raft.write(CreateUpload { request, nodes, random: self.entropy.number() }).await?
+            }
+        };
+        let CreatedUpload { file, replication, first_group } = created;
+        let first_group = first_group.map(|allocation| self.placement(allocation, client)).transpose()?;
+        Ok(CreatedFile { file, replication, first_group })
+    }
+
+    pub(super) async fn allocate(
+        &self,
+        request: AllocateGroup,
+        client: &str,
+        deadline: Instant,
+    ) -> Result<GroupPlacement, Refusal> {
+        check_bounds(&request)?;
+        let asked = request.clone();
+        let placing = self.placing(move |view| meta::allocation_state(view, &asked)).await?;
+        let allocation = match placing {
+            PlacementNeed::Done(allocation) => allocation,
+            PlacementNeed::Needed { replication, write_quorum } => {
+                let reports = self.check_reports(request.file, request.reports).await?;
+                let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
+                self.raft.write(PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
+            }
+        };
+        self.placement(allocation, client)
+    }
+
+    pub(super) async fn commit(&self, request: CommitFile) -> Result<FileInfo, Refusal> {
+        let reports = self.check_reports(request.file, request.reports).await?;
+        let CommitFile { file, nonce, .. } = request;
+        let committed = self.raft.write(CommitFile { reports: reports.clone(), ..request }).await;
+        // A refused commit records nothing, and repair copies only recorded chunks.
+        if let (Err(Refusal::CopiesPending { .. }), Some(&GroupReport { group, epoch, .. })) =
+            (&committed, reports.first())
+        {
+            let request = AllocateGroup { file, nonce, group, epoch, excluded: Vec::new(), reports };
+            match self.raft.write(PlaceGroup { request, nodes: Vec::new() }).await {
+                // Another try may have committed the file meanwhile. The next one finds out.
+                Ok(_) | Err(Refusal::UploadGone) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        committed
+    }
+
+    /// Checks that the storage nodes have confirmed the copies that a client reports.
+    async fn check_reports(&self, file: FileId, reports: Vec<GroupReport>) -> Result<Vec<GroupReport>, Refusal> {
+        if reports.is_empty() {
+            return Ok(reports);
+        }
+        self.placing(move |view| meta::check_reports(view, view.storage_nodes(), file, reports.clone())).await
+    }
+
+    /// Finds an interrupted upload that the client can resume, and assigns it to the client. If there is none, which is
+    /// the usual case, nothing is written to the Raft log.
+    pub(super) async fn resume(&self, request: ResumeUpload) -> Result<FoundUpload, Refusal> {
+        let asked = request.clone();
+        match self.raft.read(move |view| meta::resumption_state(view, &asked)).await? {
+            Some(found) => Ok(found),
+            None => self.raft.write(request).await,
+        }
+    }
+
+    pub(super) async fn locate_upload(&self, request: LocateUpload, client: &str) -> Result<UploadPage, Refusal> {
+        let groups = self.raft.read(move |view| meta::locate_upload(view, &request)).await?;
+        let issuer = TokenIssuer::new(&self.raft)?;
+        let group =
+            |OpenGroup { allocation, chunks }| UploadGroup { placement: issuer.placement(allocation, client), chunks };
+        Ok(UploadPage { groups: groups.into_iter().map(group).collect() })
+    }
+}
+
+/// Refuses requests with longer lists than the protocol allows.
+fn check_bounds(request: &AllocateGroup) -> Result<(), Refusal> {
+    let within = request.excluded.len() <= dfs_core::limit::EXCLUDED_NODES_MAX
+        && request.reports.len() <= dfs_core::limit::REPORT_GROUPS_MAX;
+    if within { Ok(()) } else { Err(Refusal::Malformed) }
+}

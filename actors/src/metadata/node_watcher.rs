@@ -1,0 +1,391 @@
+//! `NodeWatcher`: tracks the health of the storage nodes while this metadata node is the leader.
+//!
+//! The actor receives registrations, heartbeats and inventories of storage nodes, and replies to the `NamespaceActor` when that
+//! needs healthy nodes. Its records ([`HealthTracker`]) are in memory only, and start empty whenever this node becomes
+//! leader. The actor passes the health of the nodes to the `RepairScheduler`. In the supervision tree of a metadata
+//! node, it starts after the `RaftActor`. It keeps a small record per storage node.
+//!
+//! The actor also frees the space of deleted files ([`FreedSpace`]), drains nodes with failing disks, and writes events.
+//!
+//! Metadata nodes never connect to storage nodes. All that they know about storage nodes comes from heartbeats.
+
+mod backup_nodes;
+mod freed_space;
+mod membership;
+mod position;
+
+pub use backup_nodes::BackupNodes;
+pub use freed_space::FreedSpace;
+
+use crate::metadata::event_log::EventLog;
+use crate::metadata::repair_scheduler::{Observation, RepairHandle};
+use crate::runtime::listener::{AdmittedRequest, Route};
+use crate::runtime::seat::{AskError, Seat};
+use dfs_core::disk_errors::DiskErrors;
+use dfs_core::id::{Incarnation, NodeId, NodeName, RequestId};
+use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus};
+use dfs_core::location::Domains;
+use dfs_core::meta::{self, NodeRecord, StorageNodes};
+use dfs_core::placement::PlacementCandidate;
+use dfs_core::repair::NodeFacts;
+use dfs_core::settings::ClusterSettings;
+use dfs_core::slowness::SlowPeer;
+use dfs_core::wire::metadata::{Health, NodeMode, SetNodeMode, StorageLoad};
+use dfs_core::wire::request::MEMBERSHIP;
+use dfs_engine::raft::RaftHandle;
+use dfs_transport::world::{Entropy, OwnedTask, Scope};
+use futures_util::FutureExt;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The maximum number of registrations, heartbeats and inventories that are served at the same time.
+const MEMBERSHIP_REQUESTS_MAX: usize = 4096;
+/// How long a new leader waits before it retries to confirm its leadership.
+const BARRIER_RETRY: Duration = Duration::from_millis(200);
+/// How often the leader checks the health of all registered storage nodes.
+pub const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A message to the [`NodeWatcher`].
+pub enum WatcherMessage {
+    /// Serve this registration or heartbeat of a storage node.
+    Serve(AdmittedRequest),
+    /// This metadata node has become the leader. The cluster has these settings.
+    BecameLeader(ClusterSettings),
+    /// The settings of the cluster have changed while this node is the leader.
+    SettingsChanged(ClusterSettings),
+    /// This metadata node is no longer the leader.
+    LostLeadership,
+    /// A registered storage node sent a heartbeat, or has just registered.
+    Heartbeat(ReceivedHeartbeat),
+    /// All registered storage nodes, sent at each [`HEALTH_INTERVAL`]. The watcher then updates the health of these nodes.
+    Registered(Arc<StorageNodes>),
+    /// Reply with those of the given storage nodes that can store new chunks.
+    Candidates(Vec<(NodeId, Domains)>, RpcReplyPort<Vec<PlacementCandidate>>),
+    /// Reply with the storage nodes that this one should try to reach.
+    Probed(NodeId, RpcReplyPort<Vec<NodeId>>),
+    /// Reply with the status of each of the given storage nodes, in the same order.
+    Status(Vec<NodeId>, RpcReplyPort<Vec<NodeStatus>>),
+}
+
+/// The parts of a heartbeat that show the health of a storage node.
+#[derive(Clone, Debug)]
+pub struct ReceivedHeartbeat {
+    /// The storage node that sent the heartbeat.
+    pub node: NodeId,
+    /// The number that the sender's process got when it registered. Each new process gets a higher one.
+    pub incarnation: Incarnation,
+    /// The disk space and current work of the sender.
+    pub load: StorageLoad,
+    /// True if the sender is about to stop and should get no new chunks.
+    pub leaving: bool,
+    /// Other storage nodes that are slow to store the sender's copies.
+    pub slow: Vec<SlowPeer>,
+    /// Other storage nodes that the sender cannot reach.
+    pub unreached: Vec<NodeId>,
+}
+
+/// A handle to the [`NodeWatcher`], which stays valid when the actor restarts.
+#[derive(Clone, Debug, Default)]
+pub struct WatcherHandle(pub Seat<WatcherMessage>);
+
+impl WatcherHandle {
+    /// Returns those of `nodes` that can store new chunks. The list is empty if this metadata node is not the leader.
+    ///
+    /// # Errors
+    /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
+    pub async fn candidates(
+        &self,
+        nodes: Vec<(NodeId, Domains)>,
+        deadline: Instant,
+    ) -> Result<Vec<PlacementCandidate>, AskError> {
+        self.0.ask(|port| WatcherMessage::Candidates(nodes, port), deadline).await
+    }
+
+    /// Returns the status of each of `nodes`, in the same order. If this metadata node is not the leader, the health of
+    /// all nodes is unknown.
+    ///
+    /// # Errors
+    /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
+    pub async fn status(&self, nodes: Vec<NodeId>, deadline: Instant) -> Result<Vec<NodeStatus>, AskError> {
+        self.0.ask(|port| WatcherMessage::Status(nodes, port), deadline).await
+    }
+}
+
+/// Creates the route by which the `ListenerActor` passes registrations, heartbeats and inventories to the [`NodeWatcher`]. `seat`
+/// refers to that actor.
+#[must_use]
+pub fn route(seat: &Seat<WatcherMessage>) -> Route {
+    Route::new(MEMBERSHIP, "NodeWatcher", MEMBERSHIP_REQUESTS_MAX, seat, WatcherMessage::Serve)
+}
+
+/// The actor that tracks the health of the storage nodes while this metadata node is the leader.
+pub struct NodeWatcher;
+
+/// The arguments for starting a [`NodeWatcher`].
+#[derive(Clone)]
+pub struct WatcherArguments {
+    /// Runs the background tasks of this actor.
+    pub scope: Scope,
+    /// The Raft engine, which stores the registered nodes.
+    pub raft: RaftHandle,
+    /// The handle through which others reach this actor.
+    pub handle: WatcherHandle,
+    /// Plans copies when nodes fail. The watcher sends it the health of all storage nodes.
+    pub repair: RepairHandle,
+    /// Chooses the storage nodes that keep backups of the metadata.
+    pub backups: BackupNodes,
+    /// Frees the space of deleted files.
+    pub freed: FreedSpace,
+    /// Records decisions for operators.
+    pub events: EventLog,
+    /// Draws the ids of requests.
+    pub entropy: Entropy,
+}
+
+/// The state of a running [`NodeWatcher`].
+pub struct WatcherState {
+    arguments: WatcherArguments,
+    /// When this actor started. The [`HealthTracker`] gets all times as durations since then.
+    started: Instant,
+    leadership: Option<Leadership>,
+    _following: OwnedTask<()>,
+}
+
+/// The data that exists only while this node is the leader.
+struct Leadership {
+    tracker: HealthTracker,
+    _polling: OwnedTask<()>,
+    _reclaiming: OwnedTask<()>,
+    _recording: OwnedTask<()>,
+    settings: ClusterSettings,
+    disk_errors: DiskErrors,
+    /// The task that begins the drain of a failing node.
+    draining: Option<OwnedTask<()>>,
+}
+
+impl WatcherState {
+    fn became_leader(&mut self, settings: ClusterSettings, me: &ActorRef<WatcherMessage>) {
+        // This node may have lost and regained the leadership without a message about the loss.
+        self.arguments.repair.deposed();
+        let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
+        let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
+        let polling = scope.spawn(poll_registered(raft.clone(), me.clone())).owned();
+        let reclaiming = scope.spawn(freed.clone().reclaim(raft.clone())).owned();
+        let leadership = raft.leadership();
+        if let Some(leader) = leadership.leader {
+            events.add(
+                "leader",
+                None,
+                format!("{} is the leader in term {}", NodeName::metadata(leader.node), leadership.term),
+            );
+        }
+        let recording = scope.spawn(events.clone().write(raft.clone())).owned();
+        self.leadership = Some(Leadership {
+            tracker,
+            settings,
+            disk_errors: DiskErrors::default(),
+            draining: None,
+            _recording: recording,
+            _polling: polling,
+            _reclaiming: reclaiming,
+        });
+    }
+
+    /// Updates the health of these nodes and logs each change.
+    fn update(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        let Some(Leadership { tracker, .. }) = &mut self.leadership else { return };
+        for (node, change) in tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time()) {
+            let HealthChange { from, to, cause, .. } = change;
+            if (from, to) != (Health::Unknown, Health::Alive) {
+                self.arguments.events.add(
+                    "health",
+                    Some(node),
+                    format!("{} is {to}: {cause}", NodeName::storage(node)),
+                );
+            }
+            // Lines of events with a name are always logged, also if a node keeps changing.
+            if matches!(to, Health::Suspect | Health::Dead) {
+                tracing::warn!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
+            } else {
+                tracing::info!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
+            }
+        }
+    }
+
+    /// Sends the health of all registered nodes to the `RepairScheduler`, and drains a node whose disk is failing.
+    fn report(&mut self, nodes: &StorageNodes) {
+        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) = &mut self.leadership else { return };
+        let now = self.started.elapsed();
+        let time = self.arguments.raft.cluster_time();
+        let facts = |record: &NodeRecord| {
+            let load = tracker.load(record.node).inspect(|load| disk_errors.record(record.node, load.disk_errors, now));
+            let load = load.unwrap_or_default();
+            let facts = NodeFacts {
+                address: record.address,
+                incarnation: record.incarnation,
+                generation: record.generation,
+                drops: record.drops,
+                health: tracker.health(record.node, now),
+                mode: record.mode.at(time),
+                available_bytes: load.available_bytes,
+                writes: load.writes,
+                chunk_bytes: load.chunk_bytes,
+                domains: nodes.domains(record.node),
+                takes_chunks: !load.refuses_chunks,
+                is_reachable: tracker.unreachable(record.node, now).is_none(),
+            };
+            (record.node, facts)
+        };
+        let nodes = nodes.iter().map(facts).collect();
+        draining.take_if(|task| task.now_or_never().is_some());
+        if draining.is_none()
+            && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
+        {
+            *draining = Some(self.arguments.scope.spawn(drain(self.arguments.clone(), node, errors)).owned());
+        }
+        self.arguments.repair.observed(Observation {
+            listened: tracker.has_listened(now),
+            nodes,
+            settings: settings.clone(),
+        });
+    }
+}
+
+impl Actor for NodeWatcher {
+    type Msg = WatcherMessage;
+    type State = WatcherState;
+    type Arguments = WatcherArguments;
+
+    async fn pre_start(
+        &self,
+        me: ActorRef<WatcherMessage>,
+        arguments: WatcherArguments,
+    ) -> Result<WatcherState, ActorProcessingErr> {
+        // If the watcher restarts while this node is the leader, the `RepairScheduler` must start over too.
+        arguments.repair.deposed();
+        let following = follow_leadership(arguments.raft.clone(), me);
+        let following = arguments.scope.spawn(following).owned();
+        Ok(WatcherState { arguments, started: Instant::now(), leadership: None, _following: following })
+    }
+
+    async fn handle(
+        &self,
+        me: ActorRef<WatcherMessage>,
+        message: WatcherMessage,
+        state: &mut WatcherState,
+    ) -> Result<(), ActorProcessingErr> {
+        let now = state.started.elapsed();
+        let mut tracker = state.leadership.as_mut().map(|leadership| &mut leadership.tracker);
+        if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
+            tracing::warn!(?gap, "this process was paused; the gap is not counted as silence of storage nodes");
+        }
+        match (message, tracker) {
+            (WatcherMessage::Serve(admitted), _) => {
+                let arguments = state.arguments.clone();
+                admitted.serve(&state.arguments.scope, |inbound| async move { arguments.serve(inbound, &me).await });
+            }
+            (WatcherMessage::BecameLeader(settings), _) => state.became_leader(settings, &me),
+            (WatcherMessage::LostLeadership, _) => {
+                state.leadership = None;
+                state.arguments.events.clear();
+                state.arguments.repair.deposed();
+            }
+            (WatcherMessage::SettingsChanged(settings), Some(tracker)) => {
+                tracker.change_settings(settings.clone(), now);
+                state.leadership.iter_mut().for_each(|leadership| leadership.settings.clone_from(&settings));
+            }
+            (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
+                let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } = heartbeat;
+                tracker.record_heartbeat(node, incarnation, load, leaving, now);
+                tracker.record_slow_peers(node, slow, now);
+                tracker.record_unreached(node, &unreached, now);
+                state.update([node]);
+            }
+            (WatcherMessage::Registered(nodes), _) => {
+                state.update(nodes.iter().map(|record| record.node));
+                state.report(&nodes);
+            }
+            (WatcherMessage::Candidates(nodes, port), tracker) => {
+                let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.candidates(nodes, now)));
+            }
+            (WatcherMessage::Probed(node, port), tracker) => {
+                let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.probed_by(node, now)));
+            }
+            (WatcherMessage::Status(nodes, port), tracker) => {
+                let status = |node| tracker.as_ref().map(|tracker| tracker.status(node, now)).unwrap_or_default();
+                let _ = port.send(nodes.into_iter().map(status).collect());
+            }
+            (WatcherMessage::SettingsChanged(_) | WatcherMessage::Heartbeat(_), None) => {}
+        }
+        Ok(())
+    }
+}
+
+/// Begins the drain of a node whose disk has had `errors` errors.
+async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
+    let WatcherArguments { raft, events, entropy, .. } = arguments;
+    let (request, first_tried) = (RequestId(entropy.wide_number()), raft.cluster_time());
+    if raft.write(SetNodeMode { request, first_tried, node, mode: NodeMode::Draining }).await.is_ok() {
+        let text = format!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
+        tracing::warn!("{text}");
+        events.add("mode", Some(node), text);
+    }
+    // The next decision must see the new mode.
+    sleep(2 * HEALTH_INTERVAL).await;
+}
+
+/// Sends all registered storage nodes to the watcher at each [`HEALTH_INTERVAL`].
+async fn poll_registered(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
+    loop {
+        let _ = me.send_message(WatcherMessage::Registered(raft.storage_nodes()));
+        sleep(HEALTH_INTERVAL).await;
+    }
+}
+
+/// Sends a message to the watcher when this node becomes leader or loses the leadership, and when the settings of the
+/// cluster change while it leads.
+async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) {
+    let mut states = raft.states();
+    // If this node is the leader: its term, and the settings that the watcher received last.
+    let mut leads: Option<(u64, ClusterSettings)> = None;
+    loop {
+        let (is_leader, term, settings) = {
+            let state = states.borrow_and_update();
+            (state.leads(), state.term, state.settings.clone())
+        };
+        let mut is_settled = true;
+        match &mut leads {
+            _ if !is_leader => {
+                if let Some((term, _)) = leads.take() {
+                    tracing::info!(term, "this node is no longer the metadata leader");
+                    let _ = me.send_message(WatcherMessage::LostLeadership);
+                }
+            }
+            Some((known, sent)) if *known == term => {
+                if let Some(settings) = settings.filter(|settings| settings != sent) {
+                    tracing::info!(?settings, "the settings of the cluster have changed");
+                    sent.clone_from(&settings);
+                    let _ = me.send_message(WatcherMessage::SettingsChanged(settings));
+                }
+            }
+            _ => {
+                // This read waits until the new leader has applied everything that earlier leaders committed.
+                if let Ok(Some((_, settings))) = raft.look_up(|view| meta::cluster(view)).await {
+                    tracing::info!(term, "this node is the metadata leader");
+                    leads = Some((term, settings.clone()));
+                    let _ = me.send_message(WatcherMessage::BecameLeader(settings));
+                } else {
+                    is_settled = false;
+                }
+            }
+        }
+        let change = states.changed();
+        // Confirming the leadership may succeed later, even if the Raft state does not change.
+        let changed = if is_settled { change.await } else { timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(())) };
+        if changed.is_err() {
+            return;
+        }
+    }
+}

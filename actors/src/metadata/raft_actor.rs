@@ -1,0 +1,125 @@
+//! `RaftActor`: serves the requests of the Raft protocol, and ends the node if the Raft engine fails.
+//!
+//! The actor receives requests of other metadata nodes. It is the first child of the metadata node's supervision tree,
+//! because all other actors there need the Raft engine. A failed engine cannot start again within the process. The
+//! actor therefore fails after every restart, until the supervisor gives up and the node ends with the reason. At most
+//! `RAFT_REQUESTS_MAX` requests run at the same time.
+//!
+//! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored metadata contains
+//! deadlines, the leader writes the time to the log every ten seconds.
+
+use crate::runtime::listener::{AdmittedRequest, Route};
+use crate::runtime::seat::Seat;
+use crate::runtime::supervisor::fail_when;
+use dfs_core::meta::{self, Tick};
+use dfs_engine::raft::{RAFT, RaftHandle};
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::world::{OwnedTask, Scope};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often the leader checks whether it must write cluster time, the clock that all metadata nodes share, to the Raft
+/// log. See [`meta::needs_ticks`].
+const TICK_INTERVAL: Duration = Duration::from_secs(10);
+/// The maximum number of concurrent requests of the Raft protocol.
+const RAFT_REQUESTS_MAX: usize = 256;
+
+/// A request of another metadata node to the [`RaftActor`].
+pub struct RaftMessage(AdmittedRequest);
+
+/// Creates the route by which the `ListenerActor` passes requests of the Raft protocol to the [`RaftActor`]. `seat`
+/// refers to that actor.
+#[must_use]
+pub fn route(seat: &Seat<RaftMessage>) -> Route {
+    Route::new(RAFT, "RaftActor", RAFT_REQUESTS_MAX, seat, RaftMessage)
+}
+
+/// The actor that serves the Raft protocol and ends the node if the Raft engine fails.
+pub struct RaftActor;
+
+/// The arguments for starting a [`RaftActor`].
+#[derive(Clone)]
+pub struct RaftArguments {
+    /// Runs the background tasks of this actor.
+    pub scope: Scope,
+    /// The Raft engine of this metadata node.
+    pub raft: RaftHandle,
+    /// The network endpoint of this node. The actor sets the endpoint's cluster id once the Raft state contains it.
+    pub endpoint: Endpoint,
+}
+
+/// The state of a running [`RaftActor`].
+pub struct RaftActorState {
+    scope: Scope,
+    raft: RaftHandle,
+    #[allow(dead_code, reason = "held: they end with the actor")]
+    tasks: [OwnedTask<()>; 5],
+}
+
+impl Actor for RaftActor {
+    type Msg = RaftMessage;
+    type State = RaftActorState;
+    type Arguments = RaftArguments;
+
+    async fn pre_start(
+        &self,
+        me: ActorRef<RaftMessage>,
+        RaftArguments { scope, raft, endpoint }: RaftArguments,
+    ) -> Result<RaftActorState, ActorProcessingErr> {
+        let (engine, peers) = (raft.clone(), endpoint.clone());
+        let outdated = async move {
+            peers.outdated().await;
+            "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
+             then start it with --join"
+                .to_owned()
+        };
+        let tasks = [
+            fail_when(&scope, me.clone(), async move { format!("the Raft engine stopped: {}", engine.failed().await) }),
+            fail_when(&scope, me, outdated),
+            scope.spawn(learn_cluster(raft.clone(), endpoint)).owned(),
+            scope.spawn(tick(raft.clone())).owned(),
+            scope.spawn(raft.clone().watch_members()).owned(),
+        ];
+        Ok(RaftActorState { scope, raft, tasks })
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<RaftMessage>,
+        RaftMessage(admitted): RaftMessage,
+        state: &mut RaftActorState,
+    ) -> Result<(), ActorProcessingErr> {
+        let raft = state.raft.clone();
+        admitted.serve(&state.scope, |inbound| async move { raft.serve(inbound).await });
+        Ok(())
+    }
+}
+
+/// Sets the cluster id of the endpoint once the Raft state contains it. From then on, the endpoint refuses peers of
+/// other clusters.
+async fn learn_cluster(raft: RaftHandle, endpoint: Endpoint) {
+    let mut states = raft.states();
+    if let Ok(state) = states.wait_for(|state| state.cluster.is_some()).await
+        && let Some(cluster) = state.cluster
+    {
+        endpoint.set_cluster(cluster);
+    }
+}
+
+/// Regularly writes cluster time, the clock that all metadata nodes share, to the Raft log. Does this only while this
+/// node is the leader and [`meta::needs_ticks`] returns true.
+async fn tick(raft: RaftHandle) {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        if !raft.is_leader() || raft.check_history().is_err() {
+            continue;
+        }
+        let now = raft.cluster_time();
+        if let Ok(true) = raft.read_local(move |view| meta::needs_ticks(view, now)).await
+            && let Err(refusal) = raft.write(Tick).await
+        {
+            tracing::debug!(%refusal, "cluster time was not written");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Issues tokens for storage nodes, on the metadata leader.
+
+use dfs_core::id::{BlobId, NodeId};
+use dfs_core::location::Domains;
+use dfs_core::meta::{Allocation, StorageNodes};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::ClusterTime;
+use dfs_core::token::{Permission, Token};
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::GroupPlacement;
+use dfs_engine::raft::RaftHandle;
+use std::sync::Arc;
+
+/// Issues tokens for all registered storage nodes.
+pub struct TokenIssuer {
+    nodes: Arc<StorageNodes>,
+    expires: ClusterTime,
+}
+
+impl TokenIssuer {
+    /// Creates an issuer for the storage nodes that this metadata node knows.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] if the cluster is not initialised.
+    pub fn new(raft: &RaftHandle) -> Result<TokenIssuer, Refusal> {
+        let settings = raft.state().settings.ok_or(Refusal::Unavailable)?;
+        Ok(TokenIssuer { nodes: raft.storage_nodes(), expires: raft.cluster_time().plus(settings.token_lifetime()) })
+    }
+
+    /// Lets the tokens expire at another time.
+    pub fn until(self, expires: ClusterTime) -> TokenIssuer {
+        TokenIssuer { expires, ..self }
+    }
+
+    /// Issues a token for a storage node. Returns `None` if the node never registered.
+    pub fn issue(&self, node: NodeId, permission: &Permission<'_>) -> Option<Token> {
+        self.nodes.key(node).map(|key| key.issue(permission, self.expires))
+    }
+
+    /// Signs a placement, so that this or another metadata leader recognises it when the client brings it back.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] if the cluster is not initialised.
+    pub fn permit(&self, placement: &GroupPlacement, client: &str) -> Result<Token, Refusal> {
+        let key = self.nodes.leader_key().ok_or(Refusal::Unavailable)?;
+        Ok(key.issue(&placement.permission(client), self.expires))
+    }
+
+    /// Returns an assignment of storage nodes for a client, which can then write to these nodes.
+    pub fn placement(&self, allocation: Allocation, client: &str) -> GroupPlacement {
+        let Allocation { blob, group, epoch, chunk_size, write_quorum, nodes } = allocation;
+        let nodes = self.addresses(nodes);
+        let domains =
+            Domains::renumbered(&nodes.iter().map(|address| self.nodes.domains(address.node)).collect::<Vec<_>>());
+        let placement =
+            GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens: Vec::new() };
+        let tokens = self.issue_all(&placement.nodes, &placement.permission(client));
+        GroupPlacement { tokens, ..placement }
+    }
+
+    /// Returns the addresses of these storage nodes, and a token to read this content from each.
+    pub fn readable(
+        &self,
+        blob: BlobId,
+        nodes: impl IntoIterator<Item = NodeId>,
+        client: &str,
+    ) -> (Vec<NodeAddress>, Vec<Token>) {
+        let nodes = self.addresses(nodes);
+        let tokens = self.issue_all(&nodes, &Permission::Read { client, blob });
+        (nodes, tokens)
+    }
+
+    /// Returns the addresses of these storage nodes, without those that never registered.
+    pub fn addresses(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeAddress> {
+        let known = nodes.into_iter().filter_map(|node| self.nodes.get(node));
+        known.map(|record| NodeAddress { node: record.node, address: record.address }).collect()
+    }
+
+    fn issue_all(&self, nodes: &[NodeAddress], permission: &Permission<'_>) -> Vec<Token> {
+        nodes.iter().filter_map(|address| self.issue(address.node, permission)).collect()
+    }
+}

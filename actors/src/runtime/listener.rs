@@ -1,0 +1,312 @@
+//! `ListenerActor`: accepts requests from the network and passes each one to the actor that serves it.
+//!
+//! The actor owns the loop that accepts requests, and the list of routes. A route names the actor that serves a group
+//! of requests. The listener itself serves only requests for a description of the node. In the node's supervision tree,
+//! it starts after the actors that serve requests.
+//!
+//! Each route has a limited number of permits, and each request needs one. One client can hold only some of them
+//! ([`ClientShares`]). A request that gets no permit is refused before it reaches an actor, so clients cannot fill an
+//! actor's mailbox.
+//!
+//! A table lists which roles (client, storage node, metadata node) may send which request. If a metadata node forwards
+//! the request of a client, the role and the permits of the client apply, not those of the metadata node.
+//!
+//! The [`Meter`] counts each request with its outcome, duration and bytes.
+
+use crate::runtime::meter::{Meter, RequestMeasurement};
+use crate::runtime::seat::Seat;
+use crate::runtime::supervisor::fail_when;
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{DescribeNode, ForwardRequest, NodeDescription, ServeForwarded};
+use dfs_core::wire::request::NODE;
+use dfs_core::wire::{Request, RequestTable, Service};
+use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
+use dfs_transport::gauge::GaugeGuard;
+use dfs_transport::identity::PeerIdentity;
+use dfs_transport::share::ClientShares;
+use dfs_transport::world::{OwnedTask, Scope};
+use ractor::{Actor, ActorProcessingErr, ActorRef, Message};
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+use tracing::Instrument;
+
+/// The maximum number of concurrent requests for the [`NodeDescription`] of this node.
+const DESCRIPTIONS_MAX: usize = 64;
+
+/// The permits that a request holds until it has been served.
+struct RequestPermits {
+    _route: OwnedSemaphorePermit,
+    _share: Option<OwnedSemaphorePermit>,
+    _gate: Option<OwnedSemaphorePermit>,
+}
+
+/// A request that has received its permits and can be served. Dropping the request releases the permits.
+pub struct AdmittedRequest {
+    inbound: Box<InboundRequest>,
+    permits: RequestPermits,
+    measurement: RequestMeasurement,
+    /// Counts the request as waiting until its actor starts to serve it.
+    waiting: GaugeGuard,
+    span: tracing::Span,
+}
+
+impl AdmittedRequest {
+    /// Returns the request as it was received from the network.
+    #[must_use]
+    pub fn inbound(&self) -> &InboundRequest {
+        &self.inbound
+    }
+
+    /// Serves the request in a new task of `scope`. The permits are released when the task ends. Log lines of the task
+    /// contain the actor's name and the request's number.
+    pub fn serve<F>(self, scope: &Scope, serve: impl FnOnce(InboundRequest) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let AdmittedRequest { inbound, permits, measurement, waiting, span } = self;
+        drop(waiting);
+        // The future is boxed because spawning moves it several times.
+        let work = Box::pin(serve(*inbound));
+        let work = async move {
+            let _held = (permits, measurement);
+            work.await;
+        };
+        scope.spawn(work.instrument(span));
+    }
+}
+
+/// Lets a node stop without interrupting requests. Once the gate closes, running requests may finish and new ones are
+/// refused.
+///
+/// Requests of the Raft protocol and requests for a description of the node are served until the process ends.
+#[derive(Clone, Debug)]
+pub struct Gate(Arc<Semaphore>);
+
+/// The maximum number of requests that an open [`Gate`] lets in at the same time. All routes together serve fewer, so
+/// only a closed gate refuses requests.
+const GATE_PERMITS: u32 = 1 << 20;
+
+impl Gate {
+    /// Creates a gate that lets requests in.
+    #[must_use]
+    pub fn new() -> Gate {
+        Gate(Arc::new(Semaphore::new(GATE_PERMITS as usize)))
+    }
+
+    /// Refuses new requests, and waits until the running ones have finished. Returns false if some are still running at
+    /// `deadline`.
+    pub async fn close(&self, deadline: Instant) -> bool {
+        // The semaphore is fair: while this call waits for all permits, no new request gets one.
+        let drained = timeout_at(deadline, self.0.acquire_many(GATE_PERMITS)).await.is_ok();
+        self.0.close();
+        drained
+    }
+
+    fn enter(&self, service: Service) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
+        match service {
+            Service::Raft | Service::Node => Ok(None),
+            Service::Namespace | Service::Membership | Service::Chunks | Service::Replicas => {
+                self.0.clone().try_acquire_owned().map(Some).map_err(|_| Refusal::Stopping)
+            }
+        }
+    }
+}
+
+impl Default for Gate {
+    fn default() -> Self {
+        Gate::new()
+    }
+}
+
+/// Connects a group of requests with the actor that serves them, and limits how many run at the same time.
+pub struct Route {
+    requests: &'static RequestTable,
+    actor: &'static str,
+    permits: Arc<Semaphore>,
+    permits_max: usize,
+    shares: ClientShares,
+    is_vacant: Box<dyn Fn() -> bool + Send + Sync>,
+    deliver: Box<dyn Fn(AdmittedRequest) + Send + Sync>,
+}
+
+impl Route {
+    /// Creates a route that passes the requests in the table `requests` to the actor that `seat` refers to, at most
+    /// `permits` at the same time. `wrap` converts a request into a message to the actor. `actor` is the actor's name
+    /// in logs and metrics.
+    pub fn new<M: Message + Sync>(
+        requests: &'static RequestTable,
+        actor: &'static str,
+        permits: usize,
+        seat: &Seat<M>,
+        wrap: fn(AdmittedRequest) -> M,
+    ) -> Route {
+        let (seat, vacant) = (seat.clone(), seat.clone());
+        Route {
+            requests,
+            actor,
+            permits: Arc::new(Semaphore::new(permits)),
+            permits_max: permits,
+            shares: ClientShares::new(permits),
+            is_vacant: Box::new(move || vacant.is_vacant()),
+            // If the actor has just ended, the request is dropped, and its sender gets an error.
+            deliver: Box::new(move |admitted| drop(seat.cast(wrap(admitted)))),
+        }
+    }
+
+    /// Limits each client to `each` requests of this route at the same time.
+    #[must_use]
+    pub fn shared(self, each: usize) -> Route {
+        Route { shares: ClientShares::new(each), ..self }
+    }
+}
+
+/// Finds the route of each request and passes the request to its actor.
+struct Router {
+    scope: Scope,
+    routes: Vec<Route>,
+    meter: Meter,
+    gate: Gate,
+    /// The number of requests so far. Each request gets the next number, which appears in log lines.
+    requests: AtomicU64,
+}
+
+impl Router {
+    /// Returns the route and the permits of a request. If the request is refused, returns the refusal and the reason
+    /// for metrics. A forwarded request is replaced by the request of the client.
+    fn admit(&self, inbound: &mut InboundRequest) -> Result<(&Route, RequestPermits), (Refusal, &'static str)> {
+        let route = self.routes.iter().find(|route| route.requests.service == inbound.service);
+        let route = route.ok_or((Refusal::UnknownMethod, "unknown_service"))?;
+        let check = |inbound: &InboundRequest| {
+            let is_permitted = route.requests.permits(inbound.peer.role, inbound.method);
+            if is_permitted { Ok(()) } else { Err((Refusal::NotPermitted, "not_permitted")) }
+        };
+        check(inbound)?;
+        if (inbound.service, inbound.method) == (ServeForwarded::SERVICE, ServeForwarded::METHOD) {
+            unwrap_forwarded(inbound).map_err(|refusal| (refusal, "malformed"))?;
+            check(inbound)?;
+        }
+        if (route.is_vacant)() {
+            return Err((Refusal::Unavailable, "actor_restarting"));
+        }
+        let gate = self.gate.enter(inbound.service).map_err(|refusal| (refusal, "stopping"))?;
+        let share = route.shares.of(&inbound.peer).map(Semaphore::try_acquire_owned).transpose();
+        let share = share.map_err(|_| (Refusal::Overloaded, "client_share"))?;
+        let permit = route.permits.clone().try_acquire_owned().map_err(|_| (Refusal::Overloaded, "overloaded"))?;
+        Ok((route, RequestPermits { _route: permit, _share: share, _gate: gate }))
+    }
+}
+
+/// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
+fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
+    let ServeForwarded { client, is_admin, request } = inbound.decode()?;
+    // A request cannot be forwarded twice.
+    if request.method == ForwardRequest::METHOD {
+        return Err(Refusal::Malformed);
+    }
+    let client = PeerIdentity::new(inbound.peer.domain, if is_admin { Role::Admin } else { Role::Client }, &client);
+    inbound.peer = client.map_err(|_| Refusal::Malformed)?;
+    (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
+    Ok(())
+}
+
+impl Dispatch for Router {
+    fn dispatch(&self, mut inbound: InboundRequest) {
+        match self.admit(&mut inbound) {
+            Ok((route, permits)) => {
+                let request = self.requests.fetch_add(1, Ordering::Relaxed) + 1;
+                let span = tracing::info_span!("serve", actor = %route.actor, request, peer = %inbound.peer);
+                inbound.exchange.count_into(&self.meter.traffic(inbound.service));
+                let waiting = self.meter.queue(route.actor).enter();
+                let measurement = self.meter.begin(route.requests, inbound.method, inbound.exchange.probe());
+                let inbound = Box::new(inbound);
+                (route.deliver)(AdmittedRequest { inbound, permits, measurement, waiting, span });
+            }
+            Err((refusal, reason)) => {
+                self.meter.reject(inbound.service, reason);
+                tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
+                self.scope.spawn(inbound.exchange.refuse(refusal));
+            }
+        }
+    }
+}
+
+/// A request for a description of this node, sent to the [`ListenerActor`].
+pub struct ListenerMessage(AdmittedRequest);
+
+/// The actor that accepts requests and passes them to other actors.
+pub struct ListenerActor;
+
+/// The arguments for starting a [`ListenerActor`].
+pub struct ListenerArguments {
+    /// Runs the background tasks of this actor.
+    pub scope: Scope,
+    /// The network endpoint from which the actor accepts requests.
+    pub endpoint: Endpoint,
+    /// A reference to this actor itself, which stays valid when the actor restarts. The actor serves the requests for a
+    /// description of the node.
+    pub seat: Seat<ListenerMessage>,
+    /// The routes to the other actors of this node.
+    pub routes: Vec<Route>,
+    /// Returns the current status of this node, such as its version and uptime, for clients that request it.
+    pub describe: Arc<dyn Fn() -> NodeDescription + Send + Sync>,
+    /// Counts the requests and measures their durations.
+    pub meter: Meter,
+    /// Refuses new requests once the node is stopping.
+    pub gate: Gate,
+}
+
+/// The state of a running [`ListenerActor`].
+pub struct ListenerState {
+    scope: Scope,
+    describe: Arc<dyn Fn() -> NodeDescription + Send + Sync>,
+    #[allow(dead_code, reason = "held: the accept loop ends with it")]
+    accepting: OwnedTask<()>,
+}
+
+impl Actor for ListenerActor {
+    type Msg = ListenerMessage;
+    type State = ListenerState;
+    type Arguments = ListenerArguments;
+
+    async fn pre_start(
+        &self,
+        me: ActorRef<ListenerMessage>,
+        arguments: ListenerArguments,
+    ) -> Result<ListenerState, ActorProcessingErr> {
+        let ListenerArguments { scope, endpoint, seat, mut routes, describe, meter, gate } = arguments;
+        routes.push(Route::new(NODE, "ListenerActor", DESCRIPTIONS_MAX, &seat, ListenerMessage));
+        for route in &routes {
+            meter.watch_pool(route.requests.service.name(), &route.permits, route.permits_max);
+        }
+        let router = Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
+        let serving = endpoint.serve(Arc::new(router)).owned();
+        let accepting = fail_when(&scope, me, async {
+            let _ = serving.await;
+            "the endpoint accepts no more connections".to_owned()
+        });
+        Ok(ListenerState { scope, describe, accepting })
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<ListenerMessage>,
+        ListenerMessage(admitted): ListenerMessage,
+        state: &mut ListenerState,
+    ) -> Result<(), ActorProcessingErr> {
+        let description = (state.describe)();
+        admitted.serve(&state.scope, |inbound| async move {
+            match inbound.decode::<DescribeNode>() {
+                Ok(DescribeNode {}) => drop(inbound.exchange.reply(&description).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            }
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

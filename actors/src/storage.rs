@@ -1,0 +1,9 @@
+//! The actors of a storage node, and the transfers that carry chunks past their mailboxes.
+
+pub mod backup_actor;
+pub mod chunk_store_actor;
+pub mod heartbeat;
+pub mod replicator;
+pub mod scrub_actor;
+pub mod storage_node;
+pub mod transfer;

@@ -1,0 +1,304 @@
+//! `BackupActor`: keeps backups of the metadata on a storage node.
+//!
+//! The metadata leader chooses a few storage nodes for this, and says so in its replies to heartbeats. The actor then
+//! fetches a backup when the last one is older than the setting `backup_interval_ms`. It keeps the newest ones in the
+//! directory `backups` of the data directory. `dfs-cli meta recover` restores them.
+//!
+//! On a full disk, a backup uses the space that the chunk store holds for it. If that is too little, older backups are removed.
+//!
+//! The first backup after a start of the process is fetched at once.
+
+use crate::runtime::seat::Seat;
+use dfs_core::id::History;
+use dfs_core::limit::{BACKUPS_KEPT, LEADER_ATTEMPT_MS};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::ReadBackup;
+use dfs_engine::chunk_store::ChunkStore;
+use dfs_engine::disk::Disk;
+use dfs_engine::raft::backup;
+use dfs_transport::address::HostAddress;
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::exchange::CallError;
+use dfs_transport::leader::{MetadataLeader, Patience};
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::{OwnedTask, Scope};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const DIRECTORY: &str = "backups";
+const UNFINISHED: &str = "backups/unfinished.tmp";
+const EXTENSION: &str = ".backup";
+/// How long to wait for a reply of one metadata node.
+const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
+/// How long one part of a backup may take, including the search for a new leader.
+const PART_WITHIN: Duration = Duration::from_secs(30);
+/// The shortest time between two attempts.
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// A message to the [`BackupActor`].
+pub enum BackupMessage {
+    /// The metadata leader wants this node to keep backups that are at most this old.
+    Wanted(Duration),
+    /// An attempt to fetch a backup has ended.
+    Ended,
+}
+
+/// A handle to the [`BackupActor`], which stays valid when the actor restarts.
+#[derive(Clone, Debug, Default)]
+pub struct BackupHandle {
+    /// The reference through which messages reach the actor.
+    pub seat: Seat<BackupMessage>,
+    taken: Arc<Mutex<Option<TakenBackup>>>,
+    lacks_room: Arc<AtomicBool>,
+}
+
+/// The last backup that this process has stored.
+#[derive(Clone, Copy, Debug)]
+struct TakenBackup {
+    at: Instant,
+    /// The history of the metadata in the backup.
+    history: History,
+    /// The index of the last log entry in the backup.
+    last: u64,
+    bytes: u64,
+}
+
+impl BackupHandle {
+    /// Reports that the metadata leader wants this node to keep backups that are at most `interval` old.
+    pub fn wanted(&self, interval: Duration) {
+        let _ = self.seat.cast(BackupMessage::Wanted(interval));
+    }
+
+    /// Returns the time since the last backup, or `None` if this process has not taken one.
+    #[must_use]
+    pub fn age(&self) -> Option<Duration> {
+        self.taken.lock().map(|taken| taken.at.elapsed())
+    }
+
+    /// Returns the size of the last backup, or zero if this process has not taken one.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.taken.lock().map_or(0, |taken| taken.bytes)
+    }
+
+    /// Returns true if this node should keep backups, and the last one did not fit on its disk.
+    #[must_use]
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room.load(Ordering::Relaxed)
+    }
+
+    /// Sets the result of [`BackupHandle::lacks_room`].
+    pub fn set_lacks_room(&self, lacks_room: bool) {
+        self.lacks_room.store(lacks_room, Ordering::Relaxed);
+    }
+
+    /// Returns the index of the last log entry in the last backup. Returns `None` if this process has not taken one of this
+    /// history of the metadata.
+    #[must_use]
+    pub fn last_entry(&self, history: History) -> Option<u64> {
+        self.taken.lock().filter(|taken| taken.history == history).map(|taken| taken.last)
+    }
+}
+
+/// The arguments for starting a [`BackupActor`].
+#[derive(Clone)]
+pub struct BackupArguments {
+    /// The handle through which others reach this actor.
+    pub handle: BackupHandle,
+    /// Runs the background tasks of this actor.
+    pub scope: Scope,
+    /// The network endpoint of this node.
+    pub endpoint: Endpoint,
+    /// The configured addresses of metadata nodes, used to find the leader.
+    pub seeds: Vec<HostAddress>,
+    /// The data directory of this node.
+    pub disk: Arc<dyn Disk>,
+    /// Holds space for the next backup.
+    pub store: ChunkStore,
+}
+
+/// Why a backup failed.
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("the disk failed: {0}")]
+    Disk(#[from] io::Error),
+}
+
+/// The actor that keeps backups of the metadata on a storage node.
+pub struct BackupActor;
+
+/// The state of a running [`BackupActor`].
+pub struct BackupState {
+    arguments: BackupArguments,
+    /// When the last attempt ended.
+    tried: Option<Instant>,
+    task: Option<OwnedTask<()>>,
+}
+
+impl BackupArguments {
+    /// Fetches a backup, checks it, and removes those that are no longer needed.
+    async fn back_up(&self) -> Result<(), BackupError> {
+        let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+        let store = self.store.clone();
+        self.on_disk(move |disk| {
+            make_room(&store, disk, 0)?;
+            disk.create_directory(DIRECTORY)?;
+            disk.open(UNFINISHED, true)?.set_length(0)
+        })
+        .await?;
+        let (mut position, mut offset) = (None, 0);
+        loop {
+            let page = leader.call(&ReadBackup { position }, |_| PART_WITHIN).await?;
+            let (store, length) = (self.store.clone(), page.bytes.len() as u64);
+            self.on_disk(move |disk| {
+                make_room(&store, disk, length)?;
+                disk.open(UNFINISHED, false)?.write_at(offset, &[IoSlice::new(&page.bytes)])
+            })
+            .await?;
+            offset += length;
+            position = page.next;
+            if position.is_none() {
+                break;
+            }
+        }
+        let history = self.history();
+        let last = self
+            .on_disk(move |disk| {
+                disk.open(UNFINISHED, false)?.sync_data()?;
+                let last = backup::verify(disk.open(UNFINISHED, false)?)?.last;
+                // Later histories have higher numbers.
+                disk.rename(UNFINISHED, &format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number()))?;
+                remove_obsolete(disk, BACKUPS_KEPT)?;
+                disk.sync_directory(DIRECTORY)?;
+                Ok(last)
+            })
+            .await?;
+        *self.handle.taken.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
+        Ok(())
+    }
+
+    /// Returns the history of the metadata, which changes when the metadata is recovered.
+    fn history(&self) -> History {
+        self.endpoint.cluster().map_or(History::default(), |cluster| cluster.history)
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Disk) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let disk = self.disk.clone();
+        self.scope.blocking(move || work(&*disk)).await.map_err(io::Error::from).flatten()
+    }
+}
+
+/// Makes room for the next `bytes` of a backup. If necessary, only the newest backup stays.
+fn make_room(store: &ChunkStore, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+    store.make_room_for_backup(bytes).or_else(|error| {
+        remove_obsolete(disk, 1).map_err(|_| error)?;
+        store.make_room_for_backup(bytes)
+    })
+}
+
+fn remove_obsolete(disk: &dyn Disk, kept: usize) -> io::Result<()> {
+    obsolete(disk.list(DIRECTORY)?, kept).iter().try_for_each(|old| disk.remove(&format!("{DIRECTORY}/{old}")))
+}
+
+/// Returns the names of the backups to remove: all but the `kept` newest ones, and the last one from before each recovery of
+/// the metadata. Such a backup may contain files that the recovery has lost.
+fn obsolete(mut names: Vec<String>, kept: usize) -> Vec<String> {
+    names.retain(|name| name.ends_with(EXTENSION));
+    names.sort_unstable();
+    let history = |name: &str| name.split('-').next().map(str::to_owned);
+    let is_last_of_history =
+        |(index, name): (usize, &String)| names.get(index + 1).is_none_or(|next| history(next) != history(name));
+    let older = names.len().saturating_sub(kept);
+    names
+        .iter()
+        .enumerate()
+        .take(older)
+        .filter(|named| !is_last_of_history(*named))
+        .map(|(_, name)| name.clone())
+        .collect()
+}
+
+impl Actor for BackupActor {
+    type Msg = BackupMessage;
+    type State = BackupState;
+    type Arguments = BackupArguments;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<BackupMessage>,
+        arguments: BackupArguments,
+    ) -> Result<BackupState, ActorProcessingErr> {
+        Ok(BackupState { arguments, tried: None, task: None })
+    }
+
+    async fn handle(
+        &self,
+        me: ActorRef<BackupMessage>,
+        message: BackupMessage,
+        state: &mut BackupState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            BackupMessage::Wanted(interval) => {
+                let taken = *state.arguments.handle.taken.lock();
+                let is_due = taken
+                    .is_none_or(|taken| taken.at.elapsed() >= interval || taken.history != state.arguments.history())
+                    && state.tried.is_none_or(|tried| tried.elapsed() >= PAUSE.min(interval));
+                if is_due && state.task.is_none() {
+                    let arguments = state.arguments.clone();
+                    let work = async move {
+                        let outcome = arguments.back_up().await;
+                        let is_full = |error: &io::Error| {
+                            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                        };
+                        arguments
+                            .handle
+                            .set_lacks_room(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
+                        if outcome.is_err() {
+                            // If this fails, the next attempt overwrites the file.
+                            let _ = arguments.on_disk(|disk| disk.remove(UNFINISHED)).await;
+                        }
+                        match outcome {
+                            Ok(()) => tracing::debug!("stored a backup of the metadata"),
+                            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone))) => {
+                                tracing::debug!("the metadata leader has changed during a backup; trying again later");
+                            }
+                            Err(error) => tracing::warn!(%error, "cannot store a backup of the metadata; trying again"),
+                        }
+                        let _ = me.send_message(BackupMessage::Ended);
+                    };
+                    state.task = Some(state.arguments.scope.spawn(work).owned());
+                }
+            }
+            BackupMessage::Ended => {
+                state.tried = Some(Instant::now());
+                state.task = None;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_backups_and_the_last_ones_before_recoveries_are_kept() {
+        let obsolete = |names| obsolete(names, BACKUPS_KEPT);
+        let names = |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
+        assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
+        assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));
+        let recovered = names(&["0-1", "0-2", "5-1", "5-2", "8-1", "8-2", "8-3", "8-4"]);
+        assert_eq!(obsolete(recovered), names(&["0-1", "5-1", "8-1"]));
+        assert_eq!(obsolete(vec!["unfinished.tmp".to_owned(); 9]), names(&[]));
+    }
+}

@@ -1,0 +1,436 @@
+//! `HeartbeatActor`: registers this storage node with the metadata leader, sends heartbeats, and receives orders.
+//!
+//! The actor owns one task, which sends one request at a time to the metadata leader. It is part of the storage node's
+//! supervision tree. Before the node stops, the actor also reports this to the leader.
+//!
+//! Heartbeats carry the reports of the [`ReportOutbox`](dfs_engine::report_outbox::ReportOutbox). Replies contain
+//! orders of the leader to copy or verify chunks. The `ReplicatorActor` executes them. Replies also list blobs that no
+//! file uses any more. The actor deletes their chunks.
+//!
+//! Each request shows the newest position of the metadata that the node knows. A leader that lacks it has an old copy of the
+//! metadata. It refuses all storage nodes, which wait for a recovery.
+//!
+//! After each process start, the node registers with the cluster and gets a new number, its incarnation. Every
+//! heartbeat contains this number. The cluster refuses a process for good if a newer process of the same node has
+//! registered, or if the node belongs to another cluster. The actor then fails at every restart, until its supervisor
+//! gives up and the node ends with the reason.
+
+mod deletion;
+mod position;
+mod probe;
+
+use crate::runtime::seat::{AskError, Seat};
+use crate::storage::backup_actor::BackupHandle;
+use crate::storage::scrub_actor::{ScrubHandle, UnknownChunks};
+use crate::storage::storage_node::StorageNode;
+use deletion::Deletion;
+use dfs_core::id::BootId;
+use dfs_core::limit::LEADER_ATTEMPT_MS;
+use dfs_core::location::Location;
+use dfs_core::refusal::Refusal;
+use dfs_core::time::whole_milliseconds;
+use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
+use dfs_core::wire::metadata::StorageLoad;
+use dfs_engine::chunk_store::{StoreError, StoreMembership};
+use dfs_engine::histogram::Histogram;
+use dfs_transport::address::HostAddress;
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::exchange::CallError;
+use dfs_transport::leader::{MetadataLeader, Patience};
+use dfs_transport::world::OwnedTask;
+use position::KnownPosition;
+use probe::Probes;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::Instrument;
+
+/// How long to wait for a reply of one metadata node. With a shorter time, requests would be repeated while its disk is
+/// slow, and add to its work.
+const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
+/// How long one registration or heartbeat may take in total, including requests to several metadata nodes.
+const CALL_WITHIN: Duration = Duration::from_secs(5);
+/// The average pause before the next request if a request has failed, or if reports about chunks are ready to send.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Number of missed heartbeats after which the node logs a warning.
+const MISSED_HEARTBEATS: u32 = 3;
+
+/// A message to the [`HeartbeatActor`].
+pub enum HeartbeatMessage {
+    /// Report to the leader that this node is about to stop, then reply.
+    Leave(RpcReplyPort<()>),
+    /// The task that sends heartbeats has ended for this reason. The actor then fails, so that its supervisor restarts
+    /// it.
+    Failed(String),
+}
+
+/// A handle to the [`HeartbeatActor`], which stays valid when the actor restarts.
+#[derive(Clone, Debug, Default)]
+pub struct HeartbeatHandle(pub Seat<HeartbeatMessage>);
+
+impl HeartbeatHandle {
+    /// Reports to the metadata leader that this node is about to stop, so that the node gets no new chunks or repair
+    /// orders.
+    ///
+    /// # Errors
+    /// Returns an error if the leader did not reply by `deadline`.
+    pub async fn leave(&self, deadline: Instant) -> Result<(), AskError> {
+        self.0.ask(HeartbeatMessage::Leave, deadline).await
+    }
+}
+
+/// The arguments for starting a [`HeartbeatActor`].
+#[derive(Clone)]
+pub struct HeartbeatArguments {
+    /// The handle through which others reach this actor.
+    pub handle: HeartbeatHandle,
+    /// The storage node for which the actor sends heartbeats.
+    pub node: StorageNode,
+    /// Receives the requests of the leader to keep backups of the metadata.
+    pub backups: BackupHandle,
+    /// Checks the chunks of the node. The actor passes on the settings of the cluster.
+    pub scrub: ScrubHandle,
+    /// The network endpoint of this node. The actor sets its cluster id and incarnation after the registration.
+    pub endpoint: Endpoint,
+    /// A random number for this start of the process. The leader uses it to recognise a repeated registration.
+    pub boot: BootId,
+    /// True if the operator allows the node's data directory to replace an earlier one.
+    pub may_replace: bool,
+    /// The address at which clients and other nodes can connect to this node.
+    pub address: SocketAddr,
+    /// The configured addresses of metadata nodes, used to find the leader.
+    pub seeds: Vec<HostAddress>,
+    /// Set to true once this node has registered with the cluster.
+    pub ready: Arc<AtomicBool>,
+    /// Counts successful and failed heartbeats.
+    pub meter: Arc<HeartbeatMeter>,
+    /// The reason why the cluster refuses this process for good. Empty until that happens.
+    pub refused: Arc<OnceLock<String>>,
+    /// Where the node is.
+    pub location: Location,
+}
+
+/// Counts heartbeats and their durations, for metrics.
+#[derive(Debug, Default)]
+pub struct HeartbeatMeter {
+    /// The durations of heartbeats that got a reply, including the search for the leader.
+    pub answered: Histogram,
+    /// The number of heartbeats that got no reply.
+    pub failed: AtomicU64,
+}
+
+/// The reason why a registration or a heartbeat failed.
+#[derive(Debug, thiserror::Error)]
+enum HeartbeatError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The chunk store cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl HeartbeatError {
+    /// Returns true if repeating the request cannot succeed.
+    fn is_final(&self) -> bool {
+        match self {
+            HeartbeatError::Call(CallError::Refused(Refusal::RecoveryNeeded)) => false,
+            HeartbeatError::Call(CallError::Refused(refusal)) => !refusal.is_retryable(),
+            HeartbeatError::Call(_) | HeartbeatError::Store(StoreError::Full) => false,
+            HeartbeatError::Store(_) => true,
+        }
+    }
+}
+
+/// The actor that registers this storage node with the metadata leader and sends heartbeats.
+pub struct HeartbeatActor;
+
+/// The state of a running [`HeartbeatActor`].
+pub struct HeartbeatState {
+    arguments: HeartbeatArguments,
+    leaving: mpsc::UnboundedSender<RpcReplyPort<()>>,
+    #[allow(dead_code, reason = "held: the task ends with the actor")]
+    task: OwnedTask<()>,
+}
+
+impl HeartbeatArguments {
+    /// Registers this node, then sends heartbeats. Returns the first error that cannot be solved by trying again.
+    /// `leaving` receives the reply ports of [`HeartbeatMessage::Leave`].
+    async fn run(&self, mut leaving: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
+        let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+        let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await {
+            Ok(position) => position,
+            Err(error) => return error.into(),
+        };
+        let mut refused_since = None;
+        loop {
+            let registered = match self.register(&leader, &position).await {
+                Ok(registered) => registered,
+                // The other process may just have ended. It is certainly alive if it has sent a heartbeat since the first try.
+                Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse { silent, .. })))
+                    if refused_since.get_or_insert_with(Instant::now).elapsed() < silent + CALL_WITHIN =>
+                {
+                    sleep(self.soon()).await;
+                    continue;
+                }
+                Err(error) if error.is_final() => return error,
+                Err(error) => {
+                    tracing::info!(%error, "cannot register yet; trying again");
+                    sleep(self.soon()).await;
+                    continue;
+                }
+            };
+            refused_since = None;
+            if let Err(error) = self.send_heartbeat(&leader, &registered, &position, &mut leaving).await {
+                return error;
+            }
+            tracing::warn!("the cluster's metadata was recovered; this node registers again");
+        }
+    }
+
+    /// Sends heartbeats for a registration. Ends if the metadata that knows it was replaced by a recovery. Returns the
+    /// first error that cannot be solved by trying again.
+    async fn send_heartbeat(
+        &self,
+        leader: &MetadataLeader,
+        registered: &Registered,
+        position: &KnownPosition,
+        leaving: &mut mpsc::UnboundedReceiver<RpcReplyPort<()>>,
+    ) -> Result<(), HeartbeatError> {
+        let mut deletion = Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
+        let mut newest_order = OrderMark::NONE;
+        let mut probes = Probes::default();
+        let (mut interval, mut answered, mut is_cut_off) =
+            (registered.settings.heartbeat_interval(), Instant::now(), false);
+        let (mut is_leaving, mut waiting) = (false, Vec::new());
+        loop {
+            let began = Instant::now();
+            let heartbeat = self.heartbeat(registered, position, is_leaving, &deletion, &probes);
+            let outcome = leader.call(&heartbeat, |_| CALL_WITHIN).await;
+            if !is_leaving && self.endpoint.cluster() != Some(registered.cluster) {
+                return Ok(());
+            }
+            let mut next = Instant::now() + self.soon();
+            match outcome {
+                Ok(reply) => {
+                    self.meter.answered.record(began.elapsed());
+                    if std::mem::take(&mut is_cut_off) {
+                        tracing::info!(after = ?answered.elapsed(), "the metadata leader answers heartbeats again");
+                    }
+                    (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
+                    position.advance(reply.position);
+                    probes.follow(&self.node, &reply.probed);
+                    self.take_reply(reply, leader, &mut newest_order, &mut deletion);
+                    waiting.drain(..).for_each(|port: RpcReplyPort<()>| drop(port.send(())));
+                    if self.node.reports.is_empty() {
+                        next = Instant::now() + interval;
+                    }
+                }
+                Err(error) => {
+                    self.meter.failed.fetch_add(1, Ordering::Relaxed);
+                    let error = HeartbeatError::from(error);
+                    if error.is_final() {
+                        return Err(error);
+                    }
+                    tracing::debug!(%error, "a heartbeat failed; trying again");
+                    if !is_cut_off && answered.elapsed() >= interval * MISSED_HEARTBEATS {
+                        is_cut_off = true;
+                        tracing::warn!(%error, "cannot reach the metadata leader, or it refuses; this node keeps trying");
+                    }
+                }
+            }
+            let urgent = async {
+                self.node.reports.urgent().await;
+                sleep(self.soon()).await;
+            };
+            tokio::select! {
+                () = sleep_until(next) => {}
+                () = urgent => {}
+                () = deletion.done() => {}
+                Some(port) = leaving.recv() => {
+                    is_leaving = true;
+                    waiting.push(port);
+                }
+            }
+        }
+    }
+
+    async fn register(&self, leader: &MetadataLeader, position: &KnownPosition) -> Result<Registered, HeartbeatError> {
+        let store = &self.node.store;
+        let request = Register {
+            boot: self.boot,
+            store: store.id(),
+            may_replace: self.may_replace,
+            cluster: store.cluster(),
+            position: position.get(),
+            address: self.address,
+            location: self.location.clone(),
+            load: StorageLoad { is_unchecked: store.cluster().is_some(), ..store.load() },
+        };
+        let known = request.cluster;
+        let registered = leader.call(&request, |_| CALL_WITHIN).await?;
+        leader.set_members(registered.members.clone());
+        // The node must save its cluster id before it serves requests. That fails while its disk is full.
+        let Registered { cluster, key, .. } = registered;
+        match store.join(StoreMembership { cluster, key }).await {
+            // After a recovery of the metadata, it is enough to save the new history later.
+            Err(error) if store.cluster().is_some_and(|known| known.id == registered.cluster.id) => {
+                tracing::warn!(%error, "cannot save that the cluster's metadata was recovered");
+            }
+            saved => saved?,
+        }
+        self.node.time.restart();
+        self.endpoint.set_cluster(registered.cluster);
+        self.endpoint.set_incarnation(registered.incarnation);
+        if known.is_some_and(|known| known != cluster) {
+            // Recovered metadata does not know the copies that have moved since its backup.
+            self.scrub.take_inventory();
+        }
+        if !self.ready.swap(true, Ordering::Relaxed) {
+            if known.is_none() {
+                // The metadata counts no copies in a new store.
+                self.scrub.set_checked();
+            } else if store.may_have_lost_chunks() {
+                self.scrub.take_inventory();
+            }
+            let Registered { cluster, incarnation, .. } = registered;
+            tracing::info!(cluster = %cluster.id, %incarnation, "registered with the cluster");
+        }
+        Ok(registered)
+    }
+
+    fn heartbeat(
+        &self,
+        registered: &Registered,
+        position: &KnownPosition,
+        leaving: bool,
+        deletion: &Deletion,
+        probes: &Probes,
+    ) -> Heartbeat {
+        let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
+        let is_obsolete = |report: &Report| match report {
+            Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
+            Report::Copies { .. } | Report::Written { .. } | Report::Receipt { .. } => false,
+        };
+        let reports = reports.batch(is_obsolete);
+        // Copies count as pending until the leader has received the report about them.
+        let unknown = reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
+        let pending_copies = replicator.pending() + unknown as u64;
+        let backup_age_ms = self.backups.age().map(whole_milliseconds);
+        let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } = self.scrub.unknown_chunks();
+        let certificate_expires = Some(self.endpoint.certificate_expires());
+        let disk_errors = store.checks().damaged + store.checks().read_errors;
+        let load = StorageLoad {
+            pending_copies,
+            disk_errors,
+            certificate_expires,
+            backup_age_ms,
+            unknown_chunks,
+            unknown_bytes,
+            backup_bytes: self.backups.bytes(),
+            lacks_room_for_backup: self.backups.lacks_room(),
+            is_unchecked: !self.scrub.is_checked(),
+            ..store.load()
+        };
+        let Registered { cluster, incarnation, .. } = *registered;
+        let backup = self.backups.last_entry(cluster.history);
+        Heartbeat {
+            incarnation,
+            position: position.get(),
+            load,
+            reports,
+            leaving,
+            slow: latencies.slow(),
+            unreached: probes.unreached(),
+            copying: replicator.copying(),
+            deleted_before: deletion.deleted_before(),
+            is_deleting: deletion.is_running(),
+            backup,
+        }
+    }
+
+    fn take_reply(
+        &self,
+        reply: HeartbeatReply,
+        leader: &MetadataLeader,
+        newest_order: &mut OrderMark,
+        deletion: &mut Deletion,
+    ) {
+        deletion.begin(reply.freed);
+        self.scrub.change_settings(&reply.settings);
+        self.scrub.follow_discards(reply.discarded_before);
+        self.scrub.delete_surplus(reply.surplus);
+        self.node.replicator.change_settings(&reply.settings);
+        leader.set_members(reply.members);
+        self.node.time.advance(reply.cluster_time);
+        self.node.reports.acknowledge(reply.reports_taken);
+        self.node.store.hold_space_for_backup(reply.backup_bytes);
+        match reply.backup_age_max_ms {
+            Some(age) => self.backups.wanted(Duration::from_millis(age)),
+            None => self.backups.set_lacks_room(false),
+        }
+        for order in reply.orders {
+            if order.mark < *newest_order {
+                tracing::warn!(mark = ?order.mark, newest = ?newest_order, "ignored an order of a former leader");
+                continue;
+            }
+            *newest_order = order.mark;
+            self.node.replicator.order(order);
+        }
+    }
+
+    fn soon(&self) -> Duration {
+        self.node.entropy.jitter(RETRY_AFTER)
+    }
+}
+
+impl Actor for HeartbeatActor {
+    type Msg = HeartbeatMessage;
+    type State = HeartbeatState;
+    type Arguments = HeartbeatArguments;
+
+    async fn pre_start(
+        &self,
+        me: ActorRef<HeartbeatMessage>,
+        arguments: HeartbeatArguments,
+    ) -> Result<HeartbeatState, ActorProcessingErr> {
+        // If the cluster has refused this process for good, it must not register again: that would shut out the newer
+        // process that has replaced it.
+        if let Some(refused) = arguments.refused.get() {
+            return Err(refused.clone().into());
+        }
+        let (leaving, requests) = mpsc::unbounded_channel();
+        let running = arguments.clone();
+        let heartbeats = async move {
+            let reason = match running.run(requests).await {
+                HeartbeatError::Call(CallError::Refused(refusal)) => {
+                    running.refused.get_or_init(|| format!("the cluster refuses this node: {refusal}")).clone()
+                }
+                error => error.to_string(),
+            };
+            let _ = me.send_message(HeartbeatMessage::Failed(reason));
+        };
+        // Log lines of the task contain the actor's name.
+        let task = arguments.node.scope.spawn(heartbeats.in_current_span()).owned();
+        Ok(HeartbeatState { arguments, leaving, task })
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<HeartbeatMessage>,
+        message: HeartbeatMessage,
+        state: &mut HeartbeatState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            // If the node has not registered, the leader does not know it, and there is nothing to report.
+            HeartbeatMessage::Leave(port) if !state.arguments.ready.load(Ordering::Relaxed) => drop(port.send(())),
+            HeartbeatMessage::Leave(port) => drop(state.leaving.send(port)),
+            HeartbeatMessage::Failed(reason) => return Err(reason.into()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,301 @@
+//! `ReplicatorActor`: copies chunks of this storage node to other nodes, and verifies its own copies.
+//!
+//! The actor receives copies that uploads did not wait for, and orders of the metadata leader. It keeps them in a queue
+//! (`queue`) and sends the chunks to the other nodes. It is part of the storage node's supervision tree. At most
+//! [`COPIES_QUEUED_MAX`](dfs_core::limit::COPIES_QUEUED_MAX) copies are queued, and
+//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) run at the same time.
+//!
+//! The queue is in memory only. If the process crashes, the metadata leader finds the missing copies and orders them
+//! again.
+
+mod queue;
+
+use crate::runtime::seat::Seat;
+use crate::storage::storage_node::StorageNode;
+use crate::storage::transfer::copy::{CopyError, CopyJob, copy_to};
+use crate::storage::transfer::read_back::read_back_from_disk;
+use dfs_core::backoff::Backoff;
+use dfs_core::checksum::Digest;
+use dfs_core::id::{ChunkId, NodeId};
+use dfs_core::limit::{ORDER_WITHIN_MS, PENDING_COPY_WITHIN_MS};
+use dfs_core::refusal::Refusal;
+use dfs_core::settings::ClusterSettings;
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
+use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
+use dfs_engine::chunk_store::RecordKey;
+use dfs_transport::exchange::CallError;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::OwnedTask;
+use queue::{CopyKey, CopyOrigin, CopyQueue, QueuedCopy};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How long one attempt to verify a chunk may take.
+const VERIFY_WITHIN: Duration = Duration::from_secs(60);
+/// The pauses after failed copies to the same node: 0.5 s at first, and up to 30 s after more failures.
+const TARGET_BACKOFF: Backoff = Backoff::new(500, 30_000);
+
+/// A message to the [`ReplicatorActor`].
+pub enum ReplicatorMessage {
+    /// Add this copy or verification to the queue.
+    Add(QueuedCopy),
+    /// An attempt to copy or verify a chunk has ended after this time, with this result.
+    Ended(QueuedCopy, Duration, Result<ReplicaWritten, CopyError>),
+    /// The pause after a failed copy is over, or ordered copies have rested.
+    Due,
+}
+
+/// A handle to the [`ReplicatorActor`], which stays valid when the actor restarts.
+#[derive(Clone, Debug)]
+pub struct ReplicatorHandle {
+    /// The reference through which messages reach the actor.
+    pub seat: Seat<ReplicatorMessage>,
+    pending: Arc<AtomicU64>,
+    /// The ordered copies that are running, each with its target.
+    copying: Arc<Mutex<Vec<(ChunkId, NodeId)>>>,
+    /// The setting [`ClusterSettings::repair_share`], in percent.
+    repair_share: Arc<AtomicU64>,
+}
+
+impl Default for ReplicatorHandle {
+    fn default() -> ReplicatorHandle {
+        let repair_share = Arc::new(ClusterSettings::default().repair_share.into());
+        ReplicatorHandle { seat: Seat::default(), pending: Arc::default(), copying: Arc::default(), repair_share }
+    }
+}
+
+impl ReplicatorHandle {
+    /// Queues a copy that is still missing after an upload, because the upload did not wait for it. `length` is the size
+    /// of the chunk in bytes.
+    pub fn catch_up(&self, copy: CopyJob, length: u32, checksum: Digest) {
+        let deadline = Instant::now() + Duration::from_millis(PENDING_COPY_WITHIN_MS);
+        let CopyJob { chunk, epoch, target, permit } = copy;
+        let (target, permit, origin) = (Some(target), Some(permit), CopyOrigin::Upload { length });
+        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin });
+    }
+
+    /// Queues a copy or a verification that the metadata leader has ordered.
+    pub fn order(&self, Order { mark, task, token }: Order) {
+        let deadline = Instant::now() + Duration::from_millis(ORDER_WITHIN_MS);
+        let (chunk, epoch, target, checksum, copy, is_urgent) = match task {
+            OrderTask::Copy { chunk, epoch, checksum, address, copy, is_urgent } => {
+                (chunk, epoch, Some(NodeAddress { node: copy.target, address }), checksum, Some(copy), is_urgent)
+            }
+            OrderTask::Verify { chunk, epoch, checksum } => (chunk, epoch, None, checksum, None, false),
+        };
+        let permit = token.map(|token| CopyPermit::Order { checksum, token });
+        let origin = CopyOrigin::Order { mark, copy, is_urgent };
+        self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin });
+    }
+
+    fn add(&self, copy: QueuedCopy) {
+        if self.seat.cast(ReplicatorMessage::Add(copy)).is_err() {
+            tracing::warn!("dropped a queued copy because the replicator is restarting; repair will make it");
+        }
+    }
+
+    /// Returns the number of copies that uploads did not wait for and that are not finished yet.
+    #[must_use]
+    pub fn pending(&self) -> u64 {
+        self.pending.load(Ordering::Relaxed)
+    }
+
+    /// Returns the ordered copies that are running, each with its target.
+    #[must_use]
+    pub fn copying(&self) -> Vec<(ChunkId, NodeId)> {
+        self.copying.lock().clone()
+    }
+
+    /// Takes over the current settings of the cluster.
+    pub fn change_settings(&self, settings: &ClusterSettings) {
+        self.repair_share.store(settings.repair_share, Ordering::Relaxed);
+    }
+
+    /// Returns how long repair rests after a copy or a verification that took this long, so that it gets only its share of the
+    /// time.
+    fn rest(&self, took: Duration) -> Duration {
+        let share = self.repair_share.load(Ordering::Relaxed).clamp(1, 100) as f64 / 100.0;
+        took.mul_f64(1.0 / share - 1.0)
+    }
+}
+
+/// The actor that copies chunks to other nodes and verifies this node's own copies.
+pub struct ReplicatorActor;
+
+/// The state of a running [`ReplicatorActor`].
+pub struct ReplicatorState {
+    node: StorageNode,
+    queue: CopyQueue,
+    running: BTreeMap<CopyKey, OwnedTask<()>>,
+    #[allow(dead_code, reason = "held: the timer ends with the actor")]
+    timer: Option<OwnedTask<()>>,
+}
+
+impl ReplicatorState {
+    /// Starts queued copies up to the maximum number of concurrent ones, except to targets that must pause after a
+    /// failure. Also starts a timer for the end of the next pause.
+    fn start_copies(&mut self, me: &ActorRef<ReplicatorMessage>) {
+        let now = Instant::now();
+        while let Some(copy) = self.queue.start_next(now) {
+            let (key, node, me) = (copy.key(), self.node.clone(), me.clone());
+            let work = async move {
+                let outcome = make(&node, &copy).await;
+                let _ = me.send_message(ReplicatorMessage::Ended(copy, now.elapsed(), outcome));
+            };
+            self.running.insert(key, self.node.scope.spawn(work).owned());
+        }
+        self.timer = self.queue.next_due(now).map(|due| {
+            let me = me.clone();
+            let timer = async move {
+                sleep_until(due).await;
+                let _ = me.send_message(ReplicatorMessage::Due);
+            };
+            self.node.scope.spawn(timer).owned()
+        });
+    }
+
+    fn ended(&mut self, copy: QueuedCopy, took: Duration, outcome: Result<ReplicaWritten, CopyError>) {
+        self.running.remove(&copy.key());
+        let is_repair = matches!(copy.origin, CopyOrigin::Order { is_urgent: false, .. });
+        if is_repair && outcome.is_ok() && self.node.clients.are_active() {
+            self.queue.rest(Instant::now(), self.node.replicator.rest(took));
+        }
+        let (chunk, epoch, target) = (copy.chunk, copy.epoch, copy.target.map(|target| target.node));
+        match outcome {
+            Err(CopyError::Target(error)) if error.is_retryable() => {
+                tracing::debug!(%chunk, %epoch, ?target, %error, "a copy failed and is tried again later");
+                let pause = |failures| TARGET_BACKOFF.after(failures, self.node.entropy.number());
+                for copy in self.queue.retry(copy, Instant::now(), pause) {
+                    tracing::warn!(chunk = %copy.chunk, ?target, "a target does not take an ordered copy");
+                    self.report(&copy, Err(CopyError::Target(CallError::TimedOut)));
+                }
+            }
+            outcome => {
+                match &outcome {
+                    Ok(_) => tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable"),
+                    Err(error) => tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up"),
+                }
+                self.queue.finish(&copy, outcome.is_ok());
+                self.report(&copy, outcome);
+            }
+        }
+    }
+
+    /// Adds the result of a copy to the reports for the metadata leader.
+    fn report(&self, copy: &QueuedCopy, outcome: Result<ReplicaWritten, CopyError>) {
+        let QueuedCopy { chunk, epoch, checksum, target, .. } = *copy;
+        match copy.origin {
+            CopyOrigin::Upload { length } => {
+                if let (Ok(written), Some(target)) = (outcome, target) {
+                    let holders = vec![target.node, self.node.id];
+                    let proofs = vec![written.proof, self.node.prove(chunk, epoch, checksum)];
+                    let report = LateReport { chunk, epoch, length, checksum, holders };
+                    self.node.reports.add(Report::Copies { report, proofs });
+                }
+            }
+            CopyOrigin::Order { mark, copy, .. } => {
+                let proof = outcome.as_ref().map(|written| written.proof).unwrap_or_default();
+                if let Some(outcome) = order_outcome(outcome) {
+                    let receipt = Receipt { mark, chunk, epoch, copy, outcome };
+                    self.node.reports.add(Report::Receipt { receipt, proof });
+                }
+            }
+        }
+    }
+}
+
+/// Copies a chunk to another node, or verifies this node's own copy. Returns the confirmation of the node with the copy.
+async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, CopyError> {
+    let QueuedCopy { chunk, epoch, checksum, .. } = *copy;
+    let Some(target) = copy.target else {
+        let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
+        let found = node.scope.timeout(VERIFY_WITHIN, found).await.unwrap_or(Err(Refusal::ChunkUnreadable));
+        let checksum = found.map_err(CopyError::Source)?;
+        return Ok(ReplicaWritten { checksum, proof: node.prove(chunk, epoch, checksum) });
+    };
+    let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
+    copy_to(node, CopyJob { chunk, epoch, target, permit }, None).await
+}
+
+/// Converts the result of an order for the report to the metadata leader.
+///
+/// Returns `None`, so that nothing is reported, if the result does not show whether any copy is intact.
+fn order_outcome(outcome: Result<ReplicaWritten, CopyError>) -> Option<OrderOutcome> {
+    Some(match outcome {
+        Ok(written) => OrderOutcome::Done { read_back: written.checksum },
+        Err(CopyError::Source(Refusal::ChunkMissing)) => OrderOutcome::SourceMissing,
+        Err(CopyError::Source(Refusal::ChunkDamaged)) => OrderOutcome::SourceDamaged,
+        Err(CopyError::Source(Refusal::ChunkUnreadable)) => OrderOutcome::SourceUnreadable,
+        // If this node is stopping or its disk has failed, the error does not show whether the copy is intact.
+        Err(CopyError::Source(_)) => return None,
+        // The leader orders the copy again, with a new token.
+        Err(CopyError::Target(error)) if error.needs_new_token() => return None,
+        Err(
+            CopyError::Conflict
+            | CopyError::Target(CallError::Refused(
+                Refusal::ChunkDamaged | Refusal::ChecksumMismatch | Refusal::ConflictingContent,
+            )),
+        ) => OrderOutcome::TargetConflicts,
+        Err(CopyError::Target(_)) => OrderOutcome::TargetFailed,
+    })
+}
+
+impl Actor for ReplicatorActor {
+    type Msg = ReplicatorMessage;
+    type State = ReplicatorState;
+    type Arguments = StorageNode;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<ReplicatorMessage>,
+        node: StorageNode,
+    ) -> Result<ReplicatorState, ActorProcessingErr> {
+        node.replicator.pending.store(0, Ordering::Relaxed);
+        node.replicator.copying.lock().clear();
+        Ok(ReplicatorState { node, queue: CopyQueue::default(), running: BTreeMap::new(), timer: None })
+    }
+
+    async fn handle(
+        &self,
+        me: ActorRef<ReplicatorMessage>,
+        message: ReplicatorMessage,
+        state: &mut ReplicatorState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            ReplicatorMessage::Add(copy) => {
+                let (chunk, target) = (copy.chunk, copy.target.map(|target| target.node));
+                if !state.queue.add(copy) {
+                    tracing::warn!(%chunk, ?target, "dropped a copy because too many are queued; repair will make it");
+                }
+            }
+            ReplicatorMessage::Ended(copy, took, outcome) => state.ended(copy, took, outcome),
+            ReplicatorMessage::Due => {}
+        }
+        state.start_copies(&me);
+        state.node.replicator.pending.store(state.queue.pending() as u64, Ordering::Relaxed);
+        let ordered = state.running.keys().filter(|(.., is_ordered)| *is_ordered);
+        let copying = ordered.filter_map(|(chunk, _, target, _)| Some((*chunk, (*target)?))).collect();
+        *state.node.replicator.copying.lock() = copying;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repair_gets_its_share_of_the_time() {
+        let handle = ReplicatorHandle::default();
+        let took = Duration::from_millis(100);
+        for (repair_share, rest_ms) in [(100, 0), (50, 100), (10, 900), (1, 9900)] {
+            handle.change_settings(&ClusterSettings { repair_share, ..ClusterSettings::default() });
+            assert_eq!(handle.rest(took).as_millis(), rest_ms, "{repair_share} %");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! What every command needs: its arguments, a runtime, a client, and a way to fail.
+
+mod client_failure;
+pub mod command_line;
+pub mod confirmation;
+pub mod connect;
+pub mod exit;
+pub mod failure;
+pub mod interrupt;
+pub mod many_files;
+pub mod runtime;

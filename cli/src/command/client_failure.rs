@@ -1,0 +1,101 @@
+//! Converts errors of the client library into failures of a command, with an exit code and advice for the user.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use dfs_client::cluster::ClusterFileError;
+use dfs_client::{ClientError, ErrorKind};
+use dfs_core::refusal::Refusal;
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        let exit = match &error {
+            ClientError::ChunkUnreadable { .. } => Exit::Integrity,
+            ClientError::Settings(_) | ClientError::Name(_) => Exit::Usage,
+            ClientError::Refused(Refusal::UnknownNode) => Exit::NotFound,
+            ClientError::Bind(_) | ClientError::Stopped => Exit::Failure,
+            other => match other.kind() {
+                ErrorKind::Unavailable => Exit::Unavailable,
+                ErrorKind::NotFound => Exit::NotFound,
+                ErrorKind::AlreadyExists => Exit::AlreadyExists,
+                ErrorKind::Refused | ErrorKind::Storage => Exit::Refused,
+                ErrorKind::Local => Exit::LocalFile,
+                ErrorKind::Changed => Exit::SourceChanged,
+            },
+        };
+        Failure { hint: hint(&error), ..Failure::new(exit, error) }
+    }
+}
+
+/// Returns one line of advice for an error, such as an option to use.
+fn hint(error: &ClientError) -> Option<String> {
+    let hint = match error {
+        ClientError::Settings(cause) => return Some(cause.fix()),
+        ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
+            "start one with `dfs-cli cluster up`, or name its directory or file with --cluster"
+        }
+        ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
+        ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
+        ClientError::Unreachable { .. } => "check that the cluster is running and that the addresses are right",
+        ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
+        ClientError::NotFound { .. } => "see `dfs-cli list` for the names that exist",
+        ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
+        ClientError::Replaced { .. } => "run the same command again to replace that version",
+        ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
+        ClientError::TooFewDomains(_) => {
+            "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"
+        }
+        ClientError::Refused(Refusal::DomainNeeded(_)) => {
+            "add a storage node there first, or accept the risk with the setting write_domains_max"
+        }
+        ClientError::UploadGone { .. } => "if no other run is active, run the same command again",
+        ClientError::NodeIndispensable { .. } => {
+            "bring other nodes back first (see `dfs-cli nodes`), or accept the outage with --force"
+        }
+        ClientError::InvalidReply(_) => "client and cluster may have incompatible versions",
+        ClientError::RangeBeyondEnd(_) => "see `dfs-cli stat` for the size of the file",
+        ClientError::TooManyChunks => "choose a larger --chunk-size",
+        ClientError::ChunkUnwritable { .. } | ClientError::ChunkUnreadable { .. } => {
+            "see `dfs-cli nodes` for the state of the storage nodes"
+        }
+        ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
+            "upload it again when nothing writes to it"
+        }
+        ClientError::Refused(Refusal::UnknownNode) => "`dfs-cli nodes` lists all nodes",
+        ClientError::Refused(Refusal::NodeNeeded { .. }) => {
+            "add a storage node first, or lower the setting replication"
+        }
+        ClientError::Refused(Refusal::NotPermitted) => {
+            "use a client certificate; changing settings and nodes needs one with the role admin"
+        }
+        ClientError::Refused(Refusal::RecoveryNeeded) => {
+            "keep all data directories, and see `dfs-cli meta recover --help`"
+        }
+        ClientError::Refused(Refusal::Overloaded) => "try again later",
+        ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
+        ClientError::Refused(Refusal::NodeSilent) => "start it with --join, and check its address and certificate",
+        ClientError::Refused(Refusal::MajorityNeeded { .. }) => "start the other metadata nodes first",
+        ClientError::Refused(Refusal::OutcomeUnknown) => {
+            "the command was suspended or idle for too long; look at the current state before you run it again"
+        }
+        ClientError::Refused(Refusal::CopiesPending { .. }) => "`dfs-cli status` shows what repair waits for",
+        ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
+            "run the same command again; only the lost chunks are sent again"
+        }
+        _ => return None,
+    };
+    Some(hint.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::name::FileName;
+
+    #[test]
+    fn the_library_says_what_is_wrong_and_the_command_line_what_to_do() {
+        let failure = Failure::from(ClientError::NameExists { name: FileName::new("a").unwrap() });
+        assert_eq!((failure.exit, failure.message.as_str()), (Exit::AlreadyExists, "a already exists"));
+        assert!(failure.hint.is_some_and(|hint| hint.contains("--overwrite")));
+        assert_eq!(Failure::from(ClientError::Stopped).hint, None);
+    }
+}

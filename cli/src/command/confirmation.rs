@@ -1,0 +1,62 @@
+//! Asks the user before a command destroys data.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use dfs_transport::world::World;
+use std::io::{self, IsTerminal, Write};
+
+/// Checks that the user can be asked, unless the command `is_confirmed` already.
+pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
+    if is_confirmed || io::stdin().is_terminal() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Usage, "cannot ask for confirmation: standard input is not a terminal")
+        .hint("use --yes to delete without confirmation"))
+}
+
+/// Asks the user a yes-or-no question on the terminal, without blocking other tasks.
+pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure> {
+    let ask = move || ask(&question, |answer| io::stdin().read_line(answer));
+    let answer = world.scope.blocking(ask).await.map_err(|_| Failure::interrupted())?;
+    answer.map_err(|cause| Failure::new(Exit::Usage, format_args!("cannot read the answer: {cause}")))
+}
+
+/// Prints a question and waits for the answer. Standard error is not locked while waiting, so that another task can
+/// report an interruption.
+fn ask(question: &str, read_line: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<bool> {
+    {
+        let mut terminal = io::stderr().lock();
+        terminal.write_all(question.as_bytes()).and_then(|()| terminal.flush())?;
+    }
+    let mut answer = String::new();
+    read_line(&mut answer).map(|_| is_yes(&answer))
+}
+
+fn is_yes(answer: &str) -> bool {
+    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "a test outside of any node")]
+    fn others_can_write_to_standard_error_while_the_answer_is_awaited() {
+        let answered = ask("", |answer| {
+            let (sender, written) = mpsc::channel();
+            std::thread::spawn(move || sender.send(io::stderr().lock().flush().is_ok()));
+            answer.push('y');
+            written.recv_timeout(Duration::from_secs(10)).map(usize::from).map_err(io::Error::other)
+        });
+        assert!(answered.unwrap());
+    }
+
+    #[test]
+    fn only_a_clear_yes_is_a_yes() {
+        assert!(["y\n", "Y", " yes\n", "YES"].into_iter().all(is_yes));
+        assert!(!["", "\n", "n", "no", "yes please", "yy"].into_iter().any(is_yes));
+    }
+}

@@ -1,0 +1,73 @@
+//! Runs a command in a single-threaded Tokio runtime, and ends it on signals such as Ctrl-C.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::interrupt::Interrupt;
+use dfs_client::Client;
+use dfs_transport::world::World;
+use std::pin::Pin;
+
+/// Default limit of threads for blocking jobs. It is that of Tokio.
+pub const THREADS_MAX: usize = 512;
+
+/// Runs a future to completion in a new Tokio runtime. Does not wait for an unfinished read of standard input.
+pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_with(THREADS_MAX, work)
+}
+
+/// Like [`block_on`], with at most `threads` threads for blocking jobs.
+pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(threads)
+        .build()
+        .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot start a runtime: {cause}")))?;
+    // With a boxed future, the compiler generates the code of the runtime once, not once per command.
+    let work: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(work);
+    let outcome = runtime.block_on(work);
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Runs a command without signal handling. The command may handle signals itself.
+pub fn run<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
+    block_on(async {
+        let world = World::production("dfs-cli");
+        let scope = world.scope.clone();
+        let outcome = scope.enter(command(world)).await;
+        scope.kill();
+        outcome
+    })
+}
+
+/// Runs a command until it completes or a signal such as Ctrl-C arrives. On a signal the command's future is dropped,
+/// which cleans up.
+pub fn run_interruptible<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
+    run(async |world| {
+        let mut interrupt = Interrupt::listen()?;
+        tokio::select! {
+            outcome = command(world) => outcome,
+            () = interrupt.received() => Err(Failure::interrupted()),
+        }
+    })
+}
+
+/// Connects to a cluster and runs a command on it. A signal such as Ctrl-C ends the command at once.
+pub fn run_with_client<T>(
+    connect: impl FnOnce(&World) -> Result<Client, Failure>,
+    command: impl AsyncFnOnce(&World, &Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    run_interruptible(async |world| {
+        let client = connect(&world)?;
+        let outcome = command(&world, &client).await;
+        client.close().await;
+        outcome
+    })
+}
+
+/// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process
+/// with many threads or large caches would need much more memory.
+pub fn avoid_huge_pages() {
+    // If the kernel refuses, the process just needs more memory.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}

@@ -1,0 +1,114 @@
+//! The result of `chaos`.
+
+use super::Fault;
+use super::workload::Totals;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::view::moment::span;
+use crate::view::table::Table;
+use dfs_core::id::NodeName;
+use dfs_core::time::whole_milliseconds;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// How the cluster has handled a fault. All times are from its begin.
+#[derive(Clone, Copy, Debug)]
+pub struct FaultResult {
+    /// Faults with the same step began together.
+    pub step: u32,
+    pub fault: Fault,
+    pub node: NodeName,
+    pub was_leader: bool,
+    pub detected: Option<Duration>,
+    pub first_repair: Option<Duration>,
+    /// When all chunks had all their copies again, or all metadata nodes their vote.
+    pub replicated: Option<Duration>,
+    /// Number of failed operations of the workload.
+    pub failed: u64,
+}
+
+pub struct Verdict {
+    pub seed: u64,
+    pub faults: Vec<FaultResult>,
+    pub totals: Totals,
+}
+
+impl Verdict {
+    /// Fails if acknowledged data was lost.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.totals.lost.first().map_or(Ok(()), |name| {
+            Err(Failure::new(Exit::Integrity, format_args!("acknowledged data is lost or unreadable, such as {name}"))
+                .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
+        })
+    }
+
+    pub fn text(&self) -> String {
+        let mut table = Table::new([">STEP", "FAULT", "NODE", ">DETECTED", ">FIRST REPAIR", ">REPLICATED", ">FAILED"]);
+        let time = |time: Option<Duration>| time.map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()));
+        for it in &self.faults {
+            let node = format!("{}{}", it.node, if it.was_leader { " (leader)" } else { "" });
+            table.row([
+                &it.step,
+                &it.fault,
+                &node,
+                &time(it.detected),
+                &time(it.first_repair),
+                &time(it.replicated),
+                &it.failed,
+            ]);
+        }
+        let Totals { operations, failed, slowest, checked, lost, .. } = &self.totals;
+        let work = format!(
+            "seed {}: {operations} operations, {failed} failed, the slowest took {}",
+            self.seed,
+            span(*slowest)
+        );
+        format!("{table}\n{work}\n{checked} files checked, {} lost\n", lost.len())
+    }
+
+    pub fn json(&self) -> Value {
+        let fault = |it: &FaultResult| {
+            json!({
+                "step": it.step,
+                "fault": it.fault.to_string(),
+                "node": it.node.to_string(),
+                "leader": it.was_leader,
+                "detected_ms": it.detected.map(whole_milliseconds),
+                "first_repair_ms": it.first_repair.map(whole_milliseconds),
+                "replicated_ms": it.replicated.map(whole_milliseconds),
+                "failed_operations": it.failed,
+            })
+        };
+        json!({
+            "seed": self.seed,
+            "faults": self.faults.iter().map(fault).collect::<Vec<_>>(),
+            "operations": self.totals.operations,
+            "failed_operations": self.totals.failed,
+            "slowest_ms": whole_milliseconds(self.totals.slowest),
+            "checked_files": self.totals.checked,
+            "lost_files": self.totals.lost,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_is_documented() {
+        let (fault, node) = (Fault::Kill, "storage-1".parse().unwrap());
+        let result = FaultResult {
+            step: 1,
+            fault,
+            node,
+            was_leader: false,
+            detected: None,
+            first_repair: None,
+            replicated: None,
+            failed: 0,
+        };
+        let verdict = Verdict { seed: 1, faults: vec![result], totals: Totals::default() };
+        crate::view::json::tests::assert_documented("chaos", &[verdict.json()]);
+    }
+}

@@ -1,0 +1,221 @@
+//! `cluster`: runs a local cluster of real processes.
+
+mod up;
+
+use crate::command::failure::Failure;
+use crate::command::runtime::{run, run_interruptible};
+use crate::lab::launcher::{Launcher, Layout, LocalNode};
+use crate::view::output::{note, print, show};
+use crate::view::table::{Table, count};
+use clap::{Args, Subcommand};
+use dfs_core::id::NodeName;
+use dfs_transport::world::World;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli cluster up                   3 metadata and 3 storage nodes
+  dfs-cli cluster up -m 1 -s 2 -d      a small cluster in the background
+  dfs-cli cluster kill storage-2       simulate a crash
+  dfs-cli cluster down --purge         stop the cluster and delete its data";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ClusterVerbArgs {
+    #[command(subcommand)]
+    verb: ClusterVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterVerb {
+    /// Start a local cluster, or the stopped nodes of an existing one
+    #[command(after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 --dir small -d")]
+    Up {
+        /// Number of metadata nodes: 1, 3, 5 or 7 [default: 3]
+        #[arg(short, long, value_name = "N")]
+        metadata: Option<u16>,
+        /// Number of storage nodes [default: 3]
+        #[arg(short, long, value_name = "N")]
+        storage: Option<u16>,
+        /// Leave the cluster running in the background
+        #[arg(short, long)]
+        detach: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Show the processes of the cluster
+    #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json | jq '.nodes[].pid'")]
+    Status {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Show the last lines of the nodes' logs
+    #[command(after_help = "Examples:\n  dfs-cli cluster logs\n  dfs-cli cluster logs metadata-1 --lines 200")]
+    Logs {
+        /// Node whose log to show, such as metadata-1 [default: all]
+        node: Option<NodeName>,
+        /// Number of lines per node
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        lines: usize,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Kill a node with SIGKILL, to simulate a crash
+    #[command(after_help = "Example:\n  dfs-cli cluster kill storage-2")]
+    Kill(NodeArgs),
+    /// Shut a node down with SIGTERM
+    #[command(after_help = "Example:\n  dfs-cli cluster stop metadata-1")]
+    Stop(NodeArgs),
+    /// Restart a node, or start it if it is not running
+    #[command(after_help = "Example:\n  dfs-cli cluster restart storage-2")]
+    Restart(NodeArgs),
+    /// Stop the cluster
+    #[command(after_help = "Examples:\n  dfs-cli cluster down\n  dfs-cli cluster down --purge --dir small")]
+    Down {
+        /// Also delete the cluster directory with all data
+        #[arg(long)]
+        purge: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct NodeArgs {
+    /// Name of the node, such as metadata-1 or storage-2
+    node: NodeName,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct DirectoryArgs {
+    /// Directory of the cluster [default: $XDG_STATE_HOME/dfs/cluster or ~/.local/state/dfs/cluster]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+impl DirectoryArgs {
+    pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
+        Launcher::new(world, &self.dir.clone().map_or_else(Layout::default_directory, Ok)?, false)
+    }
+}
+
+impl ClusterVerbArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            // `up` handles Ctrl-C itself.
+            ClusterVerb::Up { metadata, storage, detach, directory } => {
+                run(async |world| up::up(&directory.launcher(&world)?, metadata, storage, detach).await)
+            }
+            verb => run_interruptible(async |world| verb.run(&world).await),
+        }
+    }
+}
+
+impl ClusterVerb {
+    async fn run(self, world: &World) -> Result<(), Failure> {
+        match self {
+            ClusterVerb::Up { .. } => {}
+            ClusterVerb::Status { json, directory } => {
+                let launcher = directory.launcher(world)?;
+                let (nodes, root) = (launcher.nodes()?, launcher.layout().root().display());
+                return show(json, || status_json(&root.to_string(), &nodes), || format!("{root}\n{}", table(&nodes)));
+            }
+            ClusterVerb::Logs { node, lines, directory } => return logs(&directory.launcher(world)?, node, lines),
+            ClusterVerb::Kill(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.kill(node).await?;
+                note(format_args!("killed {node}"));
+            }
+            ClusterVerb::Stop(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.stop(node).await?;
+                note(format_args!("stopped {node}"));
+            }
+            ClusterVerb::Restart(NodeArgs { node, directory }) => {
+                directory.launcher(world)?.restart(node).await?;
+                note(format_args!("{node} is ready"));
+            }
+            ClusterVerb::Down { purge, directory } => {
+                let launcher = directory.launcher(world)?;
+                let stopped = if purge { launcher.purge().await? } else { launcher.down().await? };
+                let nodes = count(stopped.len() as u64, "node", "nodes");
+                note(format_args!("stopped {nodes}; {}", what_is_left(launcher.layout().root(), purge)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn what_is_left(root: &Path, purge: bool) -> String {
+    let directory = root.display();
+    match (purge, root.exists()) {
+        (false, _) => format!("the data stays in {directory}"),
+        (true, false) => format!("deleted {directory}"),
+        (true, true) => format!("deleted the data; {directory} contains other files"),
+    }
+}
+
+fn table(nodes: &[LocalNode]) -> Table<4> {
+    let mut table = Table::new(["NODE", "STATE", ">PID", "ADDRESS"]);
+    for node in nodes {
+        let state = if node.pid.is_some() { "running" } else { "stopped" };
+        let pid = node.pid.map_or("-".to_owned(), |pid| pid.to_string());
+        table.row([&node.name, &state, &pid, &format_args!("127.0.0.1:{}", node.port)]);
+    }
+    table
+}
+
+fn status_json(directory: &str, nodes: &[LocalNode]) -> Value {
+    let node = |node: &LocalNode| {
+        json!({
+            "name": node.name.to_string(),
+            "address": format!("127.0.0.1:{}", node.port),
+            "pid": node.pid,
+            "log": node.log.display().to_string(),
+        })
+    };
+    json!({ "directory": directory, "nodes": nodes.iter().map(node).collect::<Vec<_>>() })
+}
+
+fn logs(launcher: &Launcher, node: Option<NodeName>, lines: usize) -> Result<(), Failure> {
+    let names = match node {
+        Some(name) => vec![name],
+        None => launcher.nodes()?.into_iter().map(|node| node.name).collect(),
+    };
+    for name in names {
+        let lines = launcher.log_tail(name, lines)?.join("\n");
+        let heading = if node.is_none() { format!("==> {name} <==\n") } else { String::new() };
+        print(format_args!("{heading}{lines}\n"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+
+    #[test]
+    fn a_directory_that_stays_is_not_said_to_be_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let (stays, gone) = (directory.path(), directory.path().join("gone"));
+        assert!(what_is_left(stays, false).starts_with("the data stays in"));
+        assert!(what_is_left(&gone, true).starts_with("deleted /"));
+        assert!(what_is_left(stays, true).ends_with("contains other files"));
+    }
+
+    #[test]
+    fn a_node_that_does_not_run_has_no_pid() {
+        let log = PathBuf::from("/c/nodes/storage-2/log");
+        let node = LocalNode { name: "storage-2".parse().unwrap(), port: 20_001, pid: None, log };
+        let shown = table(std::slice::from_ref(&node)).to_string();
+        assert_eq!(shown.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));
+        let json = status_json("/c", &[node]);
+        assert!(json["nodes"][0]["pid"].is_null(), "{json}");
+        assert_documented("cluster status", &[json]);
+    }
+}

@@ -1,0 +1,102 @@
+//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that end or start.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::interrupt::Interrupt;
+use crate::lab::launcher::{Launcher, Layout, ReadyCluster};
+use crate::view::output::note;
+use dfs_core::id::NodeName;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Interval between checks which nodes are running.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+pub async fn up(launcher: &Launcher, metadata: Option<u16>, storage: Option<u16>, detach: bool) -> Result<(), Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let root = launcher.layout().root();
+    note(format_args!("starting the cluster in {}", root.display()));
+    let outcome = tokio::select! {
+        outcome = launcher.up(metadata, storage) => outcome,
+        () = interrupt.received() => Err(Failure::interrupted()),
+    };
+    let ReadyCluster { shape, started, missing } = match outcome {
+        Ok(ready) => ready,
+        Err(failure) => {
+            launcher.stop_started().await?;
+            return Err(failure);
+        }
+    };
+    let is_default = Layout::default_directory().is_ok_and(|path| path == root);
+    let flag = if is_default { String::new() } else { format!(" --dir {}", root.display()) };
+    for reason in missing.values() {
+        note(&reason.message);
+    }
+    let outcome = check_complete(missing.keys(), &flag);
+    match &outcome {
+        Ok(()) if started.is_empty() => note(format_args!("already running: {shape}")),
+        Ok(()) => note(format_args!("ready: {shape}")),
+        Err(_) if detach => {}
+        Err(failure) => note(failure.to_string().trim_end()),
+    }
+    if !ClusterArgs::default().path().is_ok_and(|path| path == root) {
+        note(format_args!("to use it: export DFS_CLUSTER={}", root.display()));
+    }
+    if detach {
+        note(format_args!("to stop it: dfs-cli cluster down{flag}"));
+        return outcome;
+    }
+    note("press Ctrl-C to stop it; its data stays");
+    tokio::select! {
+        ended = watch(launcher) => return ended,
+        () = interrupt.received() => note("stopping the cluster; press Ctrl-C again to kill it"),
+    }
+    tokio::select! {
+        stopped = launcher.down() => stopped.map(drop),
+        () = interrupt.received() => launcher.kill_all().await,
+    }
+}
+
+/// Fails if nodes are missing, and advises a command that starts them. `flag` is added to that command to select the
+/// cluster's directory.
+fn check_complete<'a>(missing: impl Iterator<Item = &'a NodeName>, flag: &str) -> Result<(), Failure> {
+    let names: Vec<String> = missing.map(ToString::to_string).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let message = format!("the cluster works, but {} did not start", names.join(", "));
+    let hint = format!("remove the cause above, then run `dfs-cli cluster restart NODE{flag}`");
+    Err(Failure::new(Exit::Incomplete, message).hint(hint))
+}
+
+/// Reports every node that ends or starts again. Returns when no node is running.
+async fn watch(launcher: &Launcher) -> Result<(), Failure> {
+    let mut running = launcher.running_nodes()?;
+    loop {
+        sleep(WATCH_INTERVAL).await;
+        let Ok(now) = launcher.running_nodes() else {
+            note("the cluster was removed");
+            return Ok(());
+        };
+        let mut has_failed = false;
+        for name in running.difference(&now) {
+            match launcher.failure_of(*name) {
+                Some(message) => note(format_args!("{name} has crashed; last log message: {message}")),
+                None => note(format_args!("{name} was stopped")),
+            }
+            has_failed |= launcher.failure_of(*name).is_some();
+        }
+        for name in now.difference(&running) {
+            note(format_args!("{name} is running again"));
+        }
+        if now.is_empty() && has_failed {
+            return Err(Failure::new(Exit::Failure, "no node is running").hint("`dfs-cli cluster logs` shows why"));
+        }
+        if now.is_empty() && !running.is_empty() {
+            note("the cluster was stopped");
+            return Ok(());
+        }
+        running = now;
+    }
+}

@@ -1,0 +1,226 @@
+//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact.
+//!
+//! The demo uses only the launcher and the client library. The cluster's processes end with the demo, even if the demo
+//! is killed. Their files are deleted too, unless the demo was killed.
+
+mod journal;
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_interruptible;
+use crate::lab::launcher::{Launcher, ReadyCluster};
+use crate::local::part_file::PartFile;
+use crate::verb::file::download::download_file;
+use crate::verb::file::upload::{base_name, open};
+use crate::view::output::note;
+use crate::view::progress::{ProgressDisplay, summary};
+use clap::Args;
+use dfs_client::{Client, ClientSettings, DownloadRequest, UploadRequest};
+use dfs_core::checksum::Digest;
+use dfs_core::id::NodeName;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::FileTarget;
+use dfs_transport::world::World;
+use journal::Journal;
+use sha2::{Digest as _, Sha256};
+use std::fs::DirBuilder;
+use std::io::Read;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use tokio::time::Instant;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli demo
+  dfs-cli demo film.mkv --keep
+
+It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 GiB.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct DemoArgs {
+    /// File to upload and download [default: this program]
+    file: Option<PathBuf>,
+    /// Keep the cluster running after the demo
+    #[arg(long)]
+    keep: bool,
+}
+
+impl DemoArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_interruptible(async |world| self.demo(&world).await)
+    }
+
+    async fn demo(&self, world: &World) -> Result<(), Failure> {
+        let own = || std::env::current_exe().map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause));
+        let file = self.file.clone().map_or_else(own, Ok)?;
+        // An unusable file is reported before the cluster starts.
+        open(world, &file).await?;
+        let fallback = || FileName::new("file").map_err(|error| Failure::new(Exit::Failure, error));
+        let name = base_name(&file).or_else(|_| fallback())?;
+
+        let directory = DemoDirectory::create(world, self.keep)?;
+        let mut journal = Journal::start();
+        let outcome = play(world, &directory, &file, &name, &mut journal).await;
+        if outcome.is_ok() && !self.keep {
+            let started = Instant::now();
+            directory.launcher.purge().await?;
+            journal.add("stop", "stopped all nodes and deleted their data", started);
+        }
+        journal.print()?;
+        outcome?;
+        if self.keep {
+            let root = directory.launcher.layout().root().display();
+            note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));
+            note(format_args!("to delete it: dfs-cli cluster down --purge --dir {root}"));
+        }
+        Ok(())
+    }
+}
+
+/// The temporary directory of the demo, with its cluster. When dropped, kills the nodes and deletes the directory,
+/// unless `keep` is true.
+struct DemoDirectory {
+    path: PathBuf,
+    launcher: Launcher,
+    keep: bool,
+}
+
+impl DemoDirectory {
+    fn create(world: &World, keep: bool) -> Result<DemoDirectory, Failure> {
+        let path = std::env::temp_dir().join(format!("dfs-demo-{:016x}", world.entropy.number()));
+        let created = DirBuilder::new().mode(0o700).create(&path);
+        created.map_err(|cause| Failure::local_file("create directory", &path, &cause))?;
+        let launcher = Launcher::new(world, &path.join("cluster"), !keep)?;
+        Ok(DemoDirectory { path, launcher, keep })
+    }
+}
+
+impl Drop for DemoDirectory {
+    fn drop(&mut self) {
+        if !self.keep {
+            self.launcher.destroy();
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+async fn play(
+    world: &World,
+    directory: &DemoDirectory,
+    file: &Path,
+    name: &FileName,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let launcher = &directory.launcher;
+    let started = Instant::now();
+    let ReadyCluster { shape, missing, .. } = launcher.up(None, None).await?;
+    // The demo kills nodes, so it needs all of them.
+    missing.into_values().next().map_or(Ok(()), Err)?;
+    journal.add("start", shape.to_string(), started);
+
+    let client = launcher.client(ClientSettings::default())?;
+    let expected = sha256(world, file).await?;
+    upload(world, &client, file, name, journal).await?;
+
+    let leader = NodeName::metadata(client.status().await?.leader.node);
+    let nodes = client.nodes().await?.storage;
+    let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
+    let fullest = fullest.ok_or_else(|| Failure::new(Exit::Failure, "the cluster has no storage node"))?;
+    for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
+        let started = Instant::now();
+        launcher.kill(name).await?;
+        journal.add("kill", format!("{name}, {role}"), started);
+    }
+    let started = Instant::now();
+    let leader = NodeName::metadata(client.status().await?.leader.node);
+    journal.add("elect", format!("{leader} is the new leader"), started);
+
+    let copy = directory.path.join("copy");
+    download(world, &client, name, &copy, expected, journal).await?;
+    let second = FileName::new(format!("degraded/{name}")).map_err(|error| Failure::new(Exit::Failure, error))?;
+    upload(world, &client, file, &second, journal).await?;
+    download(world, &client, &second, &copy, expected, journal).await?;
+    client.close().await;
+    Ok(())
+}
+
+async fn upload(
+    world: &World,
+    client: &Client,
+    file: &Path,
+    name: &FileName,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let source = open(world, file).await?;
+    let progress = ProgressDisplay::new("uploading", name.as_str(), false);
+    let request = UploadRequest::new(name.clone(), world.wall_clock.now());
+    let uploaded = client.upload(source, UploadRequest { progress: &progress, ..request }).await?;
+    journal.add("upload", format!("{name}: {}", summary(uploaded.size, started.elapsed())), started);
+    Ok(())
+}
+
+/// Downloads a file to the local path `copy`, compares its SHA-256 with `expected`, and deletes the local copy.
+async fn download(
+    world: &World,
+    client: &Client,
+    name: &FileName,
+    copy: &Path,
+    expected: Digest,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let progress = ProgressDisplay::new("downloading", name.as_str(), false);
+    let file = client.stat(FileTarget::Name(name.clone())).await?;
+    let part = PartFile::create(copy, &world.entropy)?;
+    download_file(world, client, &file, (part, 0), DownloadRequest::default(), &progress).await?;
+    let took = started.elapsed();
+    let found = sha256(world, copy).await?;
+    std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
+    if found != expected {
+        return Err(Failure::new(Exit::Integrity, format_args!("the bytes of {name} have changed")));
+    }
+    journal.add("download", format!("{name}: {}; SHA-256 is identical", summary(file.size, took)), started);
+    Ok(())
+}
+
+async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
+    let owned = path.to_owned();
+    let hash = move || {
+        let (mut file, mut hasher, mut buffer) = (std::fs::File::open(owned)?, Sha256::new(), vec![0; 1 << 20]);
+        loop {
+            match file.read(&mut buffer)? {
+                0 => return Ok(Digest(hasher.finalize().into())),
+                length => hasher.update(&buffer[..length]),
+            }
+        }
+    };
+    let hashed = world.scope.blocking(hash).await.map_err(|_| Failure::new(Exit::Failure, "the demo was stopped"))?;
+    hashed.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_demo_leaves_nothing_behind() {
+        let world = World::production("test");
+        let directory = DemoDirectory::create(&world, false).unwrap();
+        let path = directory.path.clone();
+        std::fs::write(path.join("copy"), "half").unwrap();
+        drop(directory);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_file_is_hashed_as_a_whole() {
+        let world = World::production("test");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        let content = vec![7; 3_000_000];
+        std::fs::write(&path, &content).unwrap();
+        assert_eq!(sha256(&world, &path).await.unwrap(), Digest::of(&content));
+    }
+}

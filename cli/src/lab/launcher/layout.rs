@@ -1,0 +1,137 @@
+//! The files of a cluster directory.
+//!
+//! ```text
+//! DIR/cluster.toml             ports of the nodes, id of the cluster
+//! DIR/client.toml              cluster file for clients
+//! DIR/certs/                   certificates and keys
+//! DIR/nodes/NAME/node.toml     settings of a node
+//! DIR/nodes/NAME/data/         data of a node
+//! DIR/nodes/NAME/log           log of a node
+//! DIR/nodes/NAME/pid           process id of a node
+//! DIR/lock                     locked by the command that changes the directory
+//! ```
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use dfs_core::id::NodeName;
+use std::ffi::OsString;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The paths of all files in the directory of a local cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout(PathBuf);
+
+impl Layout {
+    /// Returns the file paths for a cluster directory, which need not exist yet.
+    pub fn of(directory: &Path) -> Result<Layout, Failure> {
+        std::path::absolute(directory).map(Layout).map_err(|cause| Failure::local_file("find", directory, &cause))
+    }
+
+    /// Returns the default directory of the local cluster: `$XDG_STATE_HOME/dfs/cluster`, or
+    /// `~/.local/state/dfs/cluster`.
+    pub fn default_directory() -> Result<PathBuf, Failure> {
+        Layout::default_directory_in(|name| std::env::var_os(name))
+    }
+
+    fn default_directory_in(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, Failure> {
+        // Relative paths are ignored, as the XDG Base Directory Specification requires.
+        let absolute = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let state = absolute("XDG_STATE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".local/state")));
+        state.map(|state| state.join("dfs/cluster")).ok_or_else(|| {
+            Failure::new(Exit::Usage, "neither HOME nor XDG_STATE_HOME is set").hint("name a directory with --dir")
+        })
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn record(&self) -> PathBuf {
+        self.0.join("cluster.toml")
+    }
+
+    pub fn client(&self) -> PathBuf {
+        self.0.join(dfs_client::cluster::FILE_NAME)
+    }
+
+    pub fn certificates(&self) -> PathBuf {
+        self.0.join("certs")
+    }
+
+    pub fn lock(&self) -> PathBuf {
+        self.0.join("lock")
+    }
+
+    pub fn node(&self, name: NodeName) -> PathBuf {
+        self.0.join("nodes").join(name.to_string())
+    }
+
+    pub fn log(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("log")
+    }
+
+    pub fn pid(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("pid")
+    }
+
+    /// Returns the file that names the fault which a node is told to have.
+    pub fn fault(&self, name: NodeName) -> PathBuf {
+        self.node(name).join("fault")
+    }
+
+    /// Creates the cluster directory unless it exists. A new directory is accessible only to its owner.
+    pub fn create(&self) -> Result<(), Failure> {
+        create_private(&self.0)
+    }
+
+    /// True if the cluster directory contains nothing but its lock file.
+    pub fn is_empty(&self) -> Result<bool, Failure> {
+        let names = || std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+        let names = names().map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
+        Ok(names.iter().all(|name| name == "lock"))
+    }
+}
+
+/// Creates a directory and its parents, unless they exist. New directories are accessible only to their owner.
+pub(super) fn create_private(path: &Path) -> Result<(), Failure> {
+    match DirBuilder::new().recursive(true).mode(0o700).create(path) {
+        Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        outcome => outcome.map_err(|cause| Failure::local_file("create directory", path, &cause)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn the_default_directory_follows_the_xdg_specification() {
+        let directory = |state: Option<&str>, home: Option<&str>| {
+            Layout::default_directory_in(|name| match name {
+                "XDG_STATE_HOME" => state.map(OsString::from),
+                "HOME" => home.map(OsString::from),
+                _ => None,
+            })
+        };
+        assert_eq!(directory(Some("/state"), Some("/home/a")).unwrap(), Path::new("/state/dfs/cluster"));
+        assert_eq!(directory(None, Some("/home/a")).unwrap(), Path::new("/home/a/.local/state/dfs/cluster"));
+        assert_eq!(directory(Some("state"), Some("/h")).unwrap(), Path::new("/h/.local/state/dfs/cluster"));
+        assert_eq!(directory(None, None).unwrap_err().exit, Exit::Usage);
+    }
+
+    #[test]
+    fn a_new_directory_is_for_its_owner_alone() {
+        let parent = tempfile::tempdir().unwrap();
+        let layout = Layout::of(&parent.path().join("a/b")).unwrap();
+        layout.create().unwrap();
+        assert_eq!(layout.root().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        std::fs::write(layout.lock(), "").unwrap();
+        assert!(layout.is_empty().unwrap());
+        std::fs::write(layout.record(), "").unwrap();
+        assert!(!layout.is_empty().unwrap());
+    }
+}

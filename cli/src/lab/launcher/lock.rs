@@ -1,0 +1,56 @@
+//! The lock of a cluster directory. It lets only one command at a time change the cluster.
+
+use super::Layout;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::local::local_file;
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Pause between two attempts to take the lock.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The exclusive right to change a cluster directory. The lock is released when this value is dropped or the process
+/// ends.
+#[derive(Debug)]
+pub struct DirectoryLock {
+    _file: File,
+}
+
+impl DirectoryLock {
+    /// Locks an existing cluster directory. Fails if another process still holds the lock after `timeout`.
+    pub async fn acquire(layout: &Layout, timeout: Duration) -> Result<DirectoryLock, Failure> {
+        let deadline = Instant::now() + timeout;
+        let path = layout.lock();
+        loop {
+            let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+            let file = opened.map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+            if local_file::try_lock(&file, &path) {
+                return Ok(DirectoryLock { _file: file });
+            }
+            if Instant::now() >= deadline {
+                let message = format!("another command is changing the cluster in {}", layout.root().display());
+                return Err(Failure::new(Exit::Failure, message).hint("try again when it has finished"));
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_is_changed_by_one_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::of(directory.path()).unwrap();
+        let first = DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap();
+        let failure = DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap_err();
+        assert!(failure.message.contains("another command"), "{failure}");
+        drop(first);
+        DirectoryLock::acquire(&layout, Duration::ZERO).await.unwrap();
+    }
+}

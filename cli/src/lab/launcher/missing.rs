@@ -1,0 +1,87 @@
+//! The nodes of a local cluster that did not start, and whether the cluster works without them.
+
+use super::Shape;
+use crate::command::failure::Failure;
+use dfs_core::id::{NodeName, Role};
+use std::collections::BTreeMap;
+
+/// Collects the nodes that did not start.
+pub struct MissingNodes {
+    shape: Shape,
+    /// True if the cluster has never been ready.
+    is_new: bool,
+    reasons: BTreeMap<NodeName, Failure>,
+}
+
+impl MissingNodes {
+    pub fn new(shape: Shape, is_new: bool) -> MissingNodes {
+        MissingNodes { shape, is_new, reasons: BTreeMap::new() }
+    }
+
+    /// Adds a node with the reason why it did not start. Fails if the cluster does not work without the missing nodes.
+    pub fn add(&mut self, name: NodeName, reason: Failure) -> Result<(), Failure> {
+        let Failure { exit, hint, .. } = reason.clone();
+        self.reasons.insert(name, reason);
+        let (metadata, storage) = (self.shape.metadata(), self.shape.storage());
+        let (needed, all) = match name.role {
+            // A new cluster is initialised with all metadata nodes.
+            Role::Metadata if self.is_new => (metadata, metadata),
+            Role::Metadata => (metadata / 2 + 1, metadata),
+            _ => (self.shape.write_quorum(), storage),
+        };
+        if self.reasons.keys().filter(|missing| missing.role == name.role).count() <= usize::from(all - needed) {
+            return Ok(());
+        }
+        let messages: Vec<&str> = self.reasons.values().map(|reason| reason.message.as_str()).collect();
+        let start = if self.is_new { "the first start" } else { "the cluster" };
+        let needs = format!("{start} needs {needed} of {all} {} nodes", name.role);
+        let again =
+            self.is_new.then(|| "`dfs-cli cluster down --purge` lets you start over with other ports".to_owned());
+        let hint = hint.into_iter().chain([needs]).chain(again).collect::<Vec<_>>().join("; ");
+        Err(Failure::new(exit, messages.join("; ")).hint(hint))
+    }
+
+    pub fn contains(&self, name: NodeName) -> bool {
+        self.reasons.contains_key(&name)
+    }
+
+    /// Returns the missing nodes, each with the reason why it did not start.
+    pub fn into_reasons(self) -> BTreeMap<NodeName, Failure> {
+        self.reasons
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::exit::Exit;
+
+    /// Adds missing nodes to a cluster and returns the hint of the error, or `None` if the cluster works without them.
+    fn hint(shape: (u16, u16), is_new: bool, names: &[&str]) -> Option<String> {
+        let mut missing = MissingNodes::new(Shape::new(shape.0, shape.1).unwrap(), is_new);
+        let reason = |name: &str| Failure::new(Exit::Failure, format_args!("{name} ended")).hint("see its log");
+        let outcome = names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
+        let failure = outcome.err()?;
+        assert!(names.iter().all(|name| failure.message.contains(name)), "{failure}");
+        failure.hint
+    }
+
+    #[test]
+    fn a_cluster_works_with_a_majority_of_metadata_nodes_and_a_write_quorum_of_storage_nodes() {
+        assert_eq!(hint((3, 3), false, &["metadata-1", "storage-2"]), None);
+        assert_eq!(hint((1, 5), false, &["storage-1", "storage-2", "storage-3"]), None);
+        let needs = |text: &str| Some(format!("see its log; {text}"));
+        let two = hint((3, 3), false, &["metadata-1", "metadata-3"]);
+        assert_eq!(two, needs("the cluster needs 2 of 3 metadata nodes"));
+        assert_eq!(hint((1, 1), false, &["storage-1"]), needs("the cluster needs 1 of 1 storage nodes"));
+        let storage = hint((3, 3), false, &["metadata-1", "storage-1", "storage-2"]);
+        assert_eq!(storage, needs("the cluster needs 2 of 3 storage nodes"));
+    }
+
+    #[test]
+    fn the_first_start_needs_all_metadata_nodes() {
+        assert_eq!(hint((3, 3), true, &["storage-2"]), None);
+        let metadata = hint((3, 3), true, &["metadata-3"]);
+        assert!(metadata.is_some_and(|hint| hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")));
+    }
+}

@@ -1,0 +1,125 @@
+//! The record of a local cluster: `cluster.toml`, with the ports of the nodes and the id of the cluster.
+
+use super::Shape;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::local::local_file;
+use dfs_core::id::{ClusterId, NodeName, Role};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+/// Number of the format of `cluster.toml`. Files with another number are refused.
+const FORMAT: u32 = 2;
+
+const HEADING: &str = "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterRecord {
+    pub shape: Shape,
+    /// UDP port of each node on 127.0.0.1.
+    pub ports: BTreeMap<NodeName, u16>,
+    /// Id of the cluster. Absent until the cluster has been ready once. After that, the cluster is never initialised
+    /// again.
+    pub cluster: Option<ClusterId>,
+}
+
+/// The contents of `cluster.toml`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordFile {
+    format: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<String>,
+    ports: BTreeMap<String, u16>,
+}
+
+impl ClusterRecord {
+    /// Reads `cluster.toml`. Returns `None` if the file does not exist.
+    pub fn read(path: &Path) -> Result<Option<ClusterRecord>, Failure> {
+        let text = match std::fs::read_to_string(path) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|cause| Failure::local_file("read", path, &cause))?,
+        };
+        // The format is checked first, because other formats have other fields.
+        let format = toml::from_str(&text).ok().and_then(|table: toml::Table| table.get("format")?.as_integer());
+        if let Some(format) = format.filter(|format| *format != i64::from(FORMAT)) {
+            let message = format!("{} has the unknown format {format}", path.display());
+            return Err(Failure::new(Exit::LocalFile, message).hint("use the version of dfs-cli that created it"));
+        }
+        ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
+            Failure::new(Exit::LocalFile, format_args!("{} is damaged", path.display()))
+                .hint("create a new cluster in another directory")
+        })
+    }
+
+    fn parse(text: &str) -> Option<ClusterRecord> {
+        let file: RecordFile = toml::from_str(text).ok()?;
+        let port = |(name, port): (String, u16)| Some((name.parse().ok()?, Some(port).filter(|port| *port > 0)?));
+        let ports: BTreeMap<NodeName, u16> = file.ports.into_iter().map(port).collect::<Option<_>>()?;
+        let count = |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
+        let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
+        let cluster = file.cluster.map(|cluster| cluster.parse()).transpose().ok()?;
+        shape.names().eq(ports.keys().copied()).then_some(ClusterRecord { shape, ports, cluster })
+    }
+
+    /// Replaces `cluster.toml` atomically: after an interruption, the old file is still there.
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+        let cluster = self.cluster.map(|cluster| cluster.to_string());
+        let ports = self.ports.iter().map(|(name, port)| (name.to_string(), *port)).collect();
+        let text = toml::to_string(&RecordFile { format: FORMAT, cluster, ports });
+        let text = text.map_err(|error| Failure::new(Exit::Failure, error))?;
+        local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
+    }
+
+    /// Returns the names and addresses of the metadata nodes.
+    pub fn metadata(&self) -> Vec<(NodeName, String)> {
+        let metadata = self.ports.iter().filter(|(name, _)| name.role == Role::Metadata);
+        metadata.map(|(name, port)| (*name, format!("127.0.0.1:{port}"))).collect()
+    }
+
+    pub fn metadata_addresses(&self) -> Vec<String> {
+        self.metadata().into_iter().map(|(_, address)| address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record() -> ClusterRecord {
+        let shape = Shape::new(1, 2).unwrap();
+        ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None }
+    }
+
+    #[test]
+    fn a_record_is_read_as_it_was_written() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cluster.toml");
+        assert!(matches!(ClusterRecord::read(&path), Ok(None)));
+        for cluster in [None, Some(ClusterId(7))] {
+            let record = ClusterRecord { cluster, ..record() };
+            record.write(&path).unwrap();
+            assert_eq!(ClusterRecord::read(&path).unwrap(), Some(record));
+        }
+    }
+
+    #[test]
+    fn a_foreign_record_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cluster.toml");
+        let read = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            let failure = ClusterRecord::read(&path).unwrap_err();
+            assert_eq!(failure.exit, Exit::LocalFile);
+            failure.message
+        };
+        assert!(read("format = 3\nnodes = 7").contains("unknown format 3"));
+        record().write(&path).unwrap();
+        let good = std::fs::read_to_string(&path).unwrap();
+        for bad in ["", "not toml", &good.replace("storage-2", "storage-3"), &good.replace("20001", "0")] {
+            assert!(read(bad).contains("is damaged"), "{bad}");
+        }
+    }
+}

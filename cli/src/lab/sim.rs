@@ -1,0 +1,75 @@
+//! `sim`: runs the simulator. The simulator is a separate program because it replaces functions of the C library.
+
+use crate::command::exit::Exit;
+use crate::command::failure::{Failure, plain};
+use clap::Args;
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli sim run --seed 7            simulate a cluster under faults
+  dfs-cli sim replay --seed 7         the same run again, with every event
+  dfs-cli sim --help                  all commands of the simulator";
+
+const PROGRAM: &str = "dfs-sim";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES, disable_help_flag = true)]
+pub struct SimArgs {
+    /// Arguments for the simulator, dfs-sim
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
+    arguments: Vec<OsString>,
+}
+
+impl SimArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let own = env::current_exe().ok();
+        let directory = own.as_deref().and_then(Path::parent);
+        let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
+            let message = format!("found no {PROGRAM} next to this program or in the PATH");
+            return Err(Failure::new(Exit::NotFound, message).hint("build it: cargo build --release -p dfs-sim"));
+        };
+        // `exec` replaces this process, and returns only if it fails.
+        let cause = Command::new(&program).args(self.arguments).exec();
+        Err(Failure::new(Exit::Failure, format_args!("cannot run {}: {}", program.display(), plain(&cause))))
+    }
+}
+
+/// Searches for the simulator in `directory`, then in the directories of `path`, which has the format of `$PATH`.
+fn find(directory: Option<&Path>, path: Option<&OsStr>) -> Option<PathBuf> {
+    let directories = directory.map(Path::to_owned).into_iter().chain(path.into_iter().flat_map(env::split_paths));
+    directories.map(|directory| directory.join(PROGRAM)).find(|file| is_executable(file))
+}
+
+fn is_executable(file: &Path) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn the_simulator_is_found_beside_the_program_and_then_on_the_path() {
+        let place = tempfile::tempdir().unwrap();
+        let make = |directory: &str, mode: u32| {
+            let directory = place.path().join(directory);
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join(PROGRAM), "").unwrap();
+            fs::set_permissions(directory.join(PROGRAM), fs::Permissions::from_mode(mode)).unwrap();
+            directory
+        };
+        let (beside, plain, listed) = (make("beside", 0o755), make("plain", 0o644), make("listed", 0o755));
+        let path = env::join_paths([&plain, &listed]).unwrap();
+        assert_eq!(find(Some(&beside), Some(&path)), Some(beside.join(PROGRAM)));
+        assert_eq!(find(Some(&plain), Some(&path)), Some(listed.join(PROGRAM)), "a file that cannot be run is none");
+        assert_eq!(find(Some(&plain), None), None);
+        assert_eq!(find(None, Some(plain.as_os_str())), None);
+    }
+}

@@ -1,0 +1,7 @@
+//! Files on this machine: the sources of uploads, the targets of downloads, and certificates.
+
+pub mod certificate;
+pub mod link;
+pub mod local_file;
+pub mod local_tree;
+pub mod part_file;

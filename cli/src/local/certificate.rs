@@ -1,0 +1,315 @@
+//! A directory with the certificates and private keys of a cluster.
+//!
+//! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
+//! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
+//!
+//! Deliberately absent: how certificates are made (`dfs_transport::authority`).
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::local::local_file;
+use crate::view::moment::utc;
+use crate::view::output::note;
+use dfs_core::id::Role;
+use dfs_core::time::WallTime;
+use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
+use dfs_transport::world::World;
+use std::fmt::Display;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
+const RENEW_BEFORE: Duration = DAY;
+/// Warnings begin this long before a certificate expires.
+const WARN_BEFORE: Duration = DAY.saturating_mul(30);
+/// What to do about the end of an authority.
+const NEW_AUTHORITY: &str =
+    "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
+/// Client name in the client certificate of a local cluster.
+const CLIENT: &str = "local";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateDirectory(PathBuf);
+
+/// The paths of a certificate and its private key, both PEM files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdentityFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+impl CertificateDirectory {
+    /// Refers to the certificate directory at `path`, which need not exist yet.
+    pub fn new(path: &Path) -> CertificateDirectory {
+        CertificateDirectory(path.to_owned())
+    }
+
+    fn files(&self, stem: &str) -> IdentityFiles {
+        let path = |kind| self.0.join(format!("{stem}.{kind}"));
+        IdentityFiles { certificate: path("pem"), key: path("key") }
+    }
+
+    /// Creates a certificate authority with a new key. Fails if the directory already has one.
+    pub fn create_authority(&self, world: &World) -> Result<IdentityFiles, Failure> {
+        let files = self.files("ca");
+        refuse_existing(&files)?;
+        let authority = Authority::create(world).map_err(|error| Failure::new(Exit::Failure, error))?;
+        self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
+        Ok(files)
+    }
+
+    fn authority(&self) -> Result<Authority, Failure> {
+        let files = self.files("ca");
+        if !files.certificate.exists() && !files.key.exists() {
+            let directory = self.0.display();
+            return Err(Failure::new(Exit::NotFound, format_args!("there is no certificate authority in {directory}"))
+                .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
+        }
+        Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
+            let path = if matches!(cause, AuthorityError::NotItsKey) { files.key } else { files.certificate };
+            unusable(&path, &cause)
+        })
+    }
+
+    /// Returns the authority if it can still issue certificates. Warns if it expires soon.
+    fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
+        let (authority, now) = (self.authority()?, world.wall_clock.now());
+        let expires = inspect(&self.files("ca").certificate)?.not_after;
+        match authority_warning(expires, now) {
+            Some(warning) if expires <= now => return Err(Failure::new(Exit::LocalFile, warning)),
+            Some(warning) => note(format_args!("warning: {warning}")),
+            None => {}
+        }
+        Ok(authority)
+    }
+
+    /// Issues a certificate for a node or client, with a new private key. Fails if this role and name already have one.
+    pub fn issue(&self, world: &World, role: Role, name: &str, days: u32) -> Result<IdentityFiles, Failure> {
+        let authority = self.valid_authority(world)?;
+        // The authority checks the name before it becomes part of a path.
+        let issued = authority.issue(role, name, DAY * days, world.wall_clock.now());
+        let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let files = self.files(&format!("{role}-{name}"));
+        refuse_existing(&files)?;
+        self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+        Ok(files)
+    }
+
+    /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
+    pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
+        let authority = self.valid_authority(world)?;
+        let entries = std::fs::read_dir(&self.0).map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
+        let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.sort();
+        let mut renewed = Vec::new();
+        for certificate in paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "pem")) {
+            let old =
+                read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
+            let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
+            let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
+            let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+            let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
+            self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+            renewed.push(files.certificate);
+        }
+        Ok(renewed)
+    }
+
+    /// Creates the certificate authority and the certificates of a client and of `nodes`, unless they exist. Renews
+    /// certificates that expire soon. Returns the paths of all new certificates.
+    pub fn complete(
+        &self,
+        world: &World,
+        nodes: impl IntoIterator<Item = (Role, String)>,
+    ) -> Result<Vec<PathBuf>, Failure> {
+        let mut created = Vec::new();
+        let authority = self.files("ca");
+        if !authority.certificate.exists() && !authority.key.exists() {
+            created.push(self.create_authority(world)?.certificate);
+        }
+        let authority = self.valid_authority(world)?;
+        let now = world.wall_clock.now();
+        let client = (Role::Admin, CLIENT.to_owned(), self.files("client"));
+        let nodes = nodes.into_iter().map(|(role, name)| {
+            let files = self.files(&format!("{role}-{name}"));
+            (role, name, files)
+        });
+        for (role, name, files) in std::iter::once(client).chain(nodes) {
+            let is_valid = files.key.exists()
+                && files.certificate.exists()
+                && remaining(inspect(&files.certificate)?.not_after, now) > RENEW_BEFORE;
+            if !is_valid {
+                let issued = authority.issue(role, &name, DAY * 365, now);
+                let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+                self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
+                created.push(files.certificate);
+            }
+        }
+        Ok(created)
+    }
+
+    fn write(&self, files: &IdentityFiles, certificate: &str, key: &str) -> Result<(), Failure> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        created.map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
+        // The key comes first: a certificate without its key would look complete.
+        local_file::replace(&files.key, key.as_bytes(), 0o600)?;
+        local_file::replace(&files.certificate, certificate.as_bytes(), 0o644)
+    }
+}
+
+/// Returns how long a certificate remains valid. Zero if it has expired.
+pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
+    Duration::from_millis(not_after.0.saturating_sub(now.0))
+}
+
+/// Returns a warning if the certificate of `owner` has less than 30 days left.
+pub fn expiry_warning(owner: &impl Display, expires: WallTime, now: WallTime) -> Option<String> {
+    let warning =
+        || format!("the certificate of {owner} is valid only until {} UTC; see `dfs-cli certs renew`", utc(expires));
+    (remaining(expires, now) < WARN_BEFORE).then(warning)
+}
+
+/// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
+pub fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
+    let state = if expires <= now { "expired at" } else { "is valid only until" };
+    let warning = || format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires));
+    (remaining(expires, now) < WARN_BEFORE).then(warning)
+}
+
+/// Reads a certificate file and returns its contents, such as the owner and the validity.
+pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
+    describe(&read(path)?).map_err(|cause| unusable(path, &cause))
+}
+
+/// Fails if users other than the owner can access a private key file. A missing file is not an error here.
+pub fn refuse_exposed_key(path: &Path) -> Result<(), Failure> {
+    match path.metadata() {
+        Ok(metadata) if metadata.permissions().mode() & 0o077 != 0 => {
+            let path = path.display();
+            Err(Failure::new(Exit::LocalFile, format_args!("other users can read the private key {path}"))
+                .hint(format_args!("chmod 600 {path}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn read(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(|cause| {
+        let failure = Failure::local_file("read", path, &cause);
+        if cause.kind() == io::ErrorKind::NotFound { Failure { exit: Exit::NotFound, ..failure } } else { failure }
+    })
+}
+
+fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
+    Failure::new(Exit::LocalFile, format_args!("{}: {cause}", path.display()))
+}
+
+fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
+    match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok()) {
+        Some(path) => Err(Failure::new(Exit::AlreadyExists, format_args!("{} already exists", path.display()))
+            .hint("remove it first, or use another directory with --dir")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_transport::identity::Identity;
+    use dfs_transport::world::WallClock;
+
+    #[tokio::test]
+    async fn only_certificates_of_the_own_authority_are_renewed() {
+        let (world, own, other) =
+            (World::production("test"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for directory in [&own, &other] {
+            CertificateDirectory::new(directory.path()).complete(&world, []).unwrap();
+        }
+        std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
+        assert_eq!(CertificateDirectory::new(own.path()).renew(&world, 30).unwrap(), [own.path().join("client.pem")]);
+    }
+
+    struct StoppedClock(WallTime);
+
+    impl WallClock for StoppedClock {
+        fn now(&self) -> WallTime {
+            self.0
+        }
+    }
+
+    #[tokio::test]
+    async fn the_end_of_the_authority_is_not_taken_for_the_end_of_a_certificate() {
+        let (world, parent) = (World::production("test"), tempfile::tempdir().unwrap());
+        let directory = CertificateDirectory::new(parent.path());
+        directory.complete(&world, []).unwrap();
+        let (ca, client) = (directory.files("ca").certificate, directory.files("client"));
+        let end = inspect(&ca).unwrap().not_after;
+        let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
+        let soon = WallTime(end.0 - 1000);
+        directory.renew(&at(soon), 365).unwrap();
+        let identity = Identity::load(&ca, &client.certificate, &client.key).unwrap();
+        assert_eq!(expiry_warning(&"me", identity.expires(), soon), None);
+        let warning = authority_warning(identity.authority_expires(), soon).unwrap();
+        assert!(warning.contains("of the authority is valid only until"), "{warning}");
+        assert_eq!(authority_warning(end, world.wall_clock.now()), None);
+        assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
+        assert!(directory.issue(&at(end), Role::Client, "me", 365).unwrap_err().message.contains("authority expired"));
+    }
+
+    #[tokio::test]
+    async fn keys_are_for_their_owner_alone() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(&parent.path().join("certs"));
+        directory.complete(&world, [(Role::Metadata, "1".to_owned())]).unwrap();
+        for entry in std::fs::read_dir(&directory.0).unwrap() {
+            let entry = entry.unwrap();
+            let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
+            let is_key = entry.path().extension().is_some_and(|kind| kind == "key");
+            assert_eq!(mode, if is_key { 0o600 } else { 0o644 }, "{:?}", entry.path());
+        }
+        assert_eq!(directory.0.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        let files = directory.files("metadata-1");
+        Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key).unwrap();
+        refuse_exposed_key(&files.key).unwrap();
+        std::fs::set_permissions(&files.key, std::fs::Permissions::from_mode(0o640)).unwrap();
+        let error = refuse_exposed_key(&files.key).unwrap_err();
+        assert!(error.hint.is_some_and(|hint| hint.starts_with("chmod 600")));
+    }
+
+    #[tokio::test]
+    async fn what_exists_is_not_replaced() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(parent.path());
+        let nobody = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(nobody.exit, Exit::NotFound);
+        directory.create_authority(&world).unwrap();
+        assert_eq!(directory.create_authority(&world).unwrap_err().exit, Exit::AlreadyExists);
+        directory.issue(&world, Role::Client, "me", 365).unwrap();
+        let again = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
+        assert_eq!(again.exit, Exit::AlreadyExists);
+        assert!(directory.issue(&world, Role::Client, "../me", 365).is_err());
+        assert!(directory.issue(&world, Role::Storage, "one", 365).is_err());
+    }
+
+    #[tokio::test]
+    async fn completing_makes_what_is_missing_and_renews_what_expires() {
+        let world = World::production("test");
+        let parent = tempfile::tempdir().unwrap();
+        let directory = CertificateDirectory::new(parent.path());
+        let nodes = || [(Role::Storage, "1".to_owned()), (Role::Storage, "2".to_owned())];
+        assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 4);
+        assert_eq!(directory.complete(&world, nodes()).unwrap(), Vec::<PathBuf>::new());
+        let soon = directory.files("storage-1");
+        std::fs::remove_file(&soon.certificate).unwrap();
+        std::fs::remove_file(&soon.key).unwrap();
+        directory.issue(&world, Role::Storage, "1", 1).unwrap();
+        std::fs::remove_file(directory.files("storage-2").key).unwrap();
+        assert_eq!(directory.complete(&world, nodes()).unwrap().len(), 2);
+    }
+}

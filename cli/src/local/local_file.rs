@@ -1,0 +1,184 @@
+//! Local files: atomic replacement, locks, and opening files that other programs may replace.
+
+use crate::command::failure::Failure;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use std::fs::{File, Metadata, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::LazyLock;
+
+/// Returns the permissions that new files of this process do not get (umask(2)). `main` calls this first, because the
+/// system only returns the umask while changing it, which would affect files that other threads create.
+pub(crate) fn umask() -> u32 {
+    static UMASK: LazyLock<u32> = LazyLock::new(|| {
+        let umask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        rustix::process::umask(umask);
+        umask.bits()
+    });
+    *UMASK
+}
+
+/// Returns the directory part of a path, or `.` if the path has none.
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
+}
+
+/// Makes the names in a directory durable, if its file system can do that.
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    sync(&File::open(directory)?)
+}
+
+/// Makes an open file durable. Does nothing for pipes, terminals and directories that cannot be synced.
+pub(crate) fn sync(file: &File) -> io::Result<()> {
+    match file.sync_all() {
+        Err(cause) if matches!(Errno::from_io_error(&cause), Some(Errno::INVAL | Errno::NOTSUP)) => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Maximum number of symbolic links that [`is_stream`] follows, as in Linux (path_resolution(7)).
+const LINKS_MAX: usize = 40;
+
+/// True if a path leads to a device, a named pipe or a socket, or to an open file of a process, such as `/dev/stdout`.
+/// A download writes into such a file and never replaces it.
+pub(crate) fn is_stream(path: &Path) -> bool {
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(directory) = directory_of(&path).canonicalize() else { return false };
+        if directory.starts_with("/proc") {
+            return true;
+        }
+        match path.read_link() {
+            Ok(target) => path = directory.join(target),
+            Err(_) => return path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()),
+        }
+    }
+    false
+}
+
+/// Opens a stream (see [`is_stream`]) for writing. Opening a named pipe waits for its reader. If the stream is an open
+/// file of a process, what the file already contains is kept.
+pub(crate) fn open_stream(path: &Path) -> io::Result<File> {
+    let is_file = path.metadata()?.is_file();
+    File::options().write(true).append(is_file).open(path)
+}
+
+/// True if a path leads to the file, pipe or terminal that is the standard output of this process.
+pub(crate) fn is_stdout(path: &Path) -> bool {
+    let (Ok(found), Ok(stdout)) = (path.metadata(), rustix::fs::fstat(std::io::stdout())) else { return false };
+    (found.dev(), found.ino(), found.rdev()) == (stdout.st_dev, stdout.st_ino, stdout.st_rdev)
+}
+
+/// What to do if the path of a file to open is a symbolic link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Links {
+    /// Open the file that the symbolic link points to.
+    Followed,
+    /// Fail if the path is a symbolic link.
+    Refused,
+}
+
+/// Returns options to open a file for reading. Opening a named pipe does not wait until a program writes to the pipe.
+pub(crate) fn to_read(links: Links) -> OpenOptions {
+    let flags = match links {
+        Links::Followed => OFlags::NONBLOCK,
+        Links::Refused => OFlags::NONBLOCK | OFlags::NOFOLLOW,
+    };
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags(flags.bits().cast_signed());
+    options
+}
+
+/// Locks an open file exclusively. Returns false if another process holds the lock, or if `path` no longer refers to
+/// the file: the previous holder of the lock may have renamed or deleted it.
+pub(crate) fn try_lock(file: &File, path: &Path) -> bool {
+    file.try_lock().is_ok() && is_named(file, path)
+}
+
+/// Returns true if `path` refers to this open file, and not to another one that has replaced it.
+pub(crate) fn is_named(file: &File, path: &Path) -> bool {
+    let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
+    let is_named = || Some(identity(file.metadata().ok()?) == identity(path.symlink_metadata().ok()?));
+    is_named() == Some(true)
+}
+
+/// Replaces a small file atomically and durably. `mode` is the file's new permissions. Blocks the thread.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let write = || {
+        match std::fs::remove_file(&temporary) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        std::fs::rename(&temporary, path)?;
+        sync_directory(directory_of(path))
+    };
+    write().map_err(|cause| Failure::local_file("write", path, &cause))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    /// Returns the names of all entries in a directory, sorted.
+    pub(crate) fn names(directory: &Path) -> Vec<String> {
+        let mut names: Vec<String> = std::fs::read_dir(directory)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
+            .collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn streams_are_recognised_through_links() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = |name: &str, to: &Path| {
+            std::os::unix::fs::symlink(to, directory.path().join(name)).unwrap();
+            directory.path().join(name)
+        };
+        let (file, none) = (directory.path().join("file"), directory.path().join("none"));
+        std::fs::write(&file, "x").unwrap();
+        // Standard output may be redirected to a regular file.
+        let open = File::open(&file).unwrap();
+        let descriptor = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
+        let first = link("first", Path::new(&descriptor));
+        for stream in [Path::new("/dev/null"), Path::new(&descriptor), &first, &link("second", &first)] {
+            assert!(is_stream(stream), "{}", stream.display());
+        }
+        open_stream(Path::new(&descriptor)).unwrap().write_all(b"y").unwrap();
+        assert_eq!(std::fs::read(&file).unwrap(), b"xy", "what a log already contains is kept");
+        let circle = link("circle", &directory.path().join("circle"));
+        for other in [&file, &none, directory.path(), &link("third", &file), &link("dangling", &none), &circle] {
+            assert!(!is_stream(other), "{}", other.display());
+        }
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_synced_is_no_error() {
+        // Directories of /proc fail with EINVAL, like those of some network file systems.
+        assert!(File::open("/proc").unwrap().sync_all().is_err());
+        sync_directory(Path::new("/proc")).unwrap();
+    }
+
+    #[test]
+    fn a_replaced_file_has_the_mode_asked_for() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
+        replace(&path, b"first", 0o600).unwrap();
+        replace(&path, b"second", 0o600).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"second");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(names(directory.path()), ["key"]);
+    }
+}

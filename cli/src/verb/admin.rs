@@ -1,0 +1,11 @@
+//! Commands that show and administer a running cluster.
+
+pub mod events;
+pub mod fsck;
+pub mod meta;
+pub mod nodes;
+pub mod rebalance;
+pub mod settings;
+pub mod status;
+pub mod top;
+pub mod why;

@@ -1,0 +1,88 @@
+//! `events`: lists the decisions of the cluster.
+
+use super::nodes::mode::parse_storage_node;
+use crate::command::connect::ClusterArgs;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::moment::{rfc3339, utc};
+use crate::view::output::print;
+use clap::Args;
+use dfs_client::ErrorKind;
+use dfs_core::id::NodeName;
+use dfs_core::wire::metadata::Event;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::sleep;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli events
+  dfs-cli events --node storage-2 --follow
+
+Times are in UTC. The cluster keeps the last 10,000 events.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct EventsArgs {
+    /// Number of events to list
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    last: usize,
+    /// List only the events about this storage node
+    #[arg(long, value_parser = parse_storage_node)]
+    node: Option<NodeName>,
+    /// Keep listing new events
+    #[arg(short, long)]
+    follow: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl EventsArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| {
+                let (mut first, mut limit) = (0, self.last);
+                loop {
+                    let mut events = match client.events(first).await {
+                        Err(error) if first > 0 && error.kind() == ErrorKind::Unavailable => Vec::new(),
+                        events => events?,
+                    };
+                    first = events.last().map_or(first, |(last, _)| last + 1);
+                    events.retain(|(_, event)| self.node.is_none_or(|node| event.node == Some(node.id)));
+                    for (number, event) in &events[events.len().saturating_sub(limit)..] {
+                        print(if self.json { json(*number, event).to_string() } else { line(event) } + "\n")?;
+                    }
+                    if !self.follow {
+                        return Ok(());
+                    }
+                    limit = usize::MAX;
+                    sleep(Duration::from_secs(1)).await;
+                }
+            },
+        )
+    }
+}
+
+pub fn line(event: &Event) -> String {
+    format!("{}  {:<9}  {}", utc(event.at), event.kind, event.text)
+}
+
+fn json(number: u64, event: &Event) -> Value {
+    let node = event.node.map(|node| NodeName::storage(node).to_string());
+    json!({ "number": number, "time": rfc3339(event.at), "kind": event.kind, "node": node, "text": event.text })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_is_documented() {
+        let event = Event { at: dfs_core::time::WallTime(0), kind: String::new(), node: None, text: String::new() };
+        crate::view::json::tests::assert_documented("events", &[json(0, &event)]);
+    }
+}

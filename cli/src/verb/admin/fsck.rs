@@ -1,0 +1,120 @@
+//! `fsck`: lists the files that lack live copies, from the metadata alone.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::json::merged;
+use crate::view::output::show;
+use crate::view::table::{Table, count};
+use clap::Args;
+use dfs_core::id::NodeName;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Maximum number of files that are listed.
+const FILES_MAX: usize = 1_000_000;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli fsck
+  dfs-cli fsck --unavailable --json | jq -r '.files[].name'
+
+A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct FsckArgs {
+    /// List only the files that cannot be read now
+    #[arg(long)]
+    unavailable: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl FsckArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let mut files: BTreeMap<FileName, ChunkTotals> = BTreeMap::new();
+        let add = |file: FileAtRisk| {
+            if files.len() < FILES_MAX && (file.totals.unavailable > 0 || !self.unavailable) {
+                *files.entry(file.name).or_default() += file.totals;
+            }
+        };
+        let (unchecked, totals) = run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| {
+                // In this order, a node that finishes its check meanwhile is still named.
+                let unchecked = unchecked(&client.nodes().await?.storage);
+                Ok((unchecked, client.count_copies(None, add).await?))
+            },
+        )?;
+        show(self.json, || json(totals, &files, &unchecked), || text(totals, &files, &unchecked))?;
+        let have = |chunks| count(chunks, "chunk has", "chunks have");
+        match (totals.unavailable, totals.under_replicated) {
+            (0, 0) => Ok(()),
+            (0, chunks) => Err(Failure::new(Exit::Incomplete, format_args!("{} too few live copies", have(chunks)))
+                .hint("`dfs-cli status` shows the progress of repair")),
+            (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks)))
+                .hint("`dfs-cli why NAME` shows where the copies were, and what to do")),
+        }
+    }
+}
+
+/// Returns the names of the storage nodes whose copies may count although they are missing.
+fn unchecked(nodes: &[StorageNodeInfo]) -> Vec<String> {
+    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
+    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
+    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
+}
+
+fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> String {
+    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", "FILE"]);
+    for (name, file) in files {
+        table.row([&file.unavailable, &file.under_replicated, &file.misplaced, name]);
+    }
+    let table = if files.is_empty() { String::new() } else { table.to_string() };
+    let more = if files.len() == FILES_MAX { "more files are not listed\n" } else { "" };
+    let ChunkTotals { chunks, under_replicated, unavailable, misplaced, copies, .. } = totals;
+    let copies = count(copies, "live copy", "live copies");
+    let unchecked = match unchecked {
+        [] => String::new(),
+        nodes => format!("not checked since their start, so copies may be missing: {}\n", nodes.join(", ")),
+    };
+    let chunks = count(chunks, "chunk", "chunks");
+    format!(
+        "{table}{more}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked}"
+    )
+}
+
+fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> Value {
+    let lacking = |totals: &ChunkTotals| {
+        json!({
+            "under_replicated_chunks": totals.under_replicated,
+            "unavailable_chunks": totals.unavailable,
+            "misplaced_chunks": totals.misplaced,
+        })
+    };
+    let listed: Vec<Value> =
+        files.iter().map(|(name, file)| merged(json!({ "name": name.as_str() }), lacking(file))).collect();
+    merged(
+        lacking(&totals),
+        json!({ "chunks": totals.chunks, "copies": totals.copies, "truncated": files.len() == FILES_MAX, "unchecked_nodes": unchecked, "files": listed }),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+
+    #[test]
+    fn the_json_is_documented() {
+        let files = BTreeMap::from([(FileName::new("a").unwrap(), ChunkTotals::default())]);
+        assert_documented("fsck", &[json(ChunkTotals::default(), &files, &["storage-1".to_owned()])]);
+    }
+}

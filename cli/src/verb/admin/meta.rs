@@ -1,0 +1,114 @@
+//! `meta`: adds and removes metadata nodes, and backs up and recovers the metadata.
+
+mod backup;
+mod discard;
+mod recover;
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::note;
+use clap::{Args, Subcommand};
+use dfs_core::id::{NodeName, Role};
+use dfs_core::wire::NodeAddress;
+use std::net::SocketAddr;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli meta add metadata-4 10.0.0.9:7001
+  dfs-cli meta remove metadata-1
+  dfs-cli meta backup metadata.backup
+  dfs-cli meta recover --config /etc/dfs/node.toml
+
+A metadata node whose disk was replaced needs none of these: start it with --join.";
+
+const ADD_EXAMPLES: &str = "\
+Example:
+  dfs-cli meta add metadata-4 10.0.0.9:7001
+
+Start the new node first: dfs-cli node metadata --config FILE --join. Use an odd number of metadata nodes: three survive the failure of one, five the failure of two.";
+
+const REMOVE_EXAMPLES: &str = "\
+Example:
+  dfs-cli meta remove metadata-1
+
+The node keeps its data. Stop its process afterwards.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct MetaArgs {
+    #[command(subcommand)]
+    verb: MetaVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum MetaVerb {
+    /// Add a metadata node to the cluster
+    #[command(after_help = ADD_EXAMPLES)]
+    Add {
+        /// Name of the new node, such as metadata-4
+        node: NodeName,
+        /// Address of the new node
+        address: SocketAddr,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Remove a metadata node from the cluster
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove {
+        /// Name of the node, such as metadata-1
+        node: NodeName,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Write a backup of all metadata to a file
+    Backup(backup::BackupArgs),
+    /// Recover the metadata after most metadata nodes have lost their disks
+    Recover(recover::RecoverArgs),
+    /// Delete the chunks of files that a recovery has lost
+    DiscardUnknown(discard::DiscardArgs),
+}
+
+impl MetaArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            MetaVerb::Backup(arguments) => arguments.run(),
+            MetaVerb::Recover(arguments) => arguments.run(),
+            MetaVerb::DiscardUnknown(arguments) => arguments.run(),
+            MetaVerb::Add { node, address, cluster } => {
+                check_role(node)?;
+                run_with_client(
+                    |world| cluster.client(world),
+                    async |_, client| {
+                        client.add_metadata_node(NodeAddress { node: node.id, address }).await?;
+                        note(format_args!("{node} is joining; `dfs-cli status` shows when it has caught up"));
+                        Ok(())
+                    },
+                )
+            }
+            MetaVerb::Remove { node, cluster } => {
+                check_role(node)?;
+                run_with_client(
+                    |world| cluster.client(world),
+                    async |_, client| {
+                        let nodes = client.nodes().await?;
+                        if !nodes.metadata.iter().any(|known| known.address.node == node.id) {
+                            return Err(super::nodes::no_such_node(node));
+                        }
+                        client.remove_metadata_node(node.id).await?;
+                        note(format_args!("removed {node}; stop its process"));
+                        Ok(())
+                    },
+                )
+            }
+        }
+    }
+}
+
+fn check_role(node: NodeName) -> Result<(), Failure> {
+    if node.role == Role::Metadata {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Usage, format_args!("{node} is not a metadata node")))
+}

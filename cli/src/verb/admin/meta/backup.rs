@@ -1,0 +1,87 @@
+//! `meta backup`: writes a backup of all metadata to a local file.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::local::part_file::PartFile;
+use crate::view::output::note;
+use clap::Args;
+use dfs_client::{Client, ClientError};
+use dfs_core::refusal::Refusal;
+use dfs_core::unit::ByteCount;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const EXAMPLES: &str = "\
+Example:
+  dfs-cli meta backup /srv/backups/metadata.backup
+
+The backup contains the names of all files and where their chunks are, but not their content. Three storage nodes also keep backups by themselves.";
+
+/// How often a backup starts again because the metadata leader has changed or has written a new snapshot.
+const TRIES_MAX: u32 = 5;
+/// Pause before a backup starts again. The leader may be replacing a damaged snapshot.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct BackupArgs {
+    /// File to write; an existing file is replaced once the backup is complete
+    file: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl BackupArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |world, client| {
+                let unwritable = |cause: io::Error| Failure::local_file("write", &self.file, &cause);
+                for _ in 0..TRIES_MAX {
+                    let part = PartFile::create(&self.file, &world.entropy)?;
+                    let file = part.writer_from(0).map_err(unwritable)?;
+                    match write_backup(client, file).await {
+                        Ok(bytes) => {
+                            part.finish().map_err(unwritable)?;
+                            dfs_nodes::check_backup(&self.file)
+                                .map_err(|cause| Failure::local_file("read back", &self.file, &cause))?;
+                            note(format_args!("wrote {} to {}", ByteCount(bytes), self.file.display()));
+                            return Ok(());
+                        }
+                        Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {
+                            sleep(RETRY_PAUSE).await
+                        }
+                        Err(BackupError::Cluster(error)) => return Err(error.into()),
+                        Err(BackupError::File(cause)) => return Err(unwritable(cause)),
+                    }
+                }
+                let text =
+                    "the metadata leader or its snapshot changed again and again during the backup; try again later";
+                Err(Failure::new(Exit::Unavailable, text))
+            },
+        )
+    }
+}
+
+enum BackupError {
+    Cluster(ClientError),
+    File(io::Error),
+}
+
+/// Writes a new backup to `file`, and returns its size in bytes.
+async fn write_backup(client: &Client, mut file: impl Write) -> Result<u64, BackupError> {
+    let (mut position, mut bytes) = (None, 0);
+    loop {
+        let page = client.read_backup(position).await.map_err(BackupError::Cluster)?;
+        file.write_all(&page.bytes).map_err(BackupError::File)?;
+        bytes += page.bytes.len() as u64;
+        position = page.next;
+        if position.is_none() {
+            return Ok(bytes);
+        }
+    }
+}

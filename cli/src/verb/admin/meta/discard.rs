@@ -1,0 +1,51 @@
+//! `meta discard-unknown`: gives up the chunks of files that a recovery of the metadata has lost.
+
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::note;
+use crate::view::table::count;
+use clap::Args;
+use dfs_core::unit::ByteCount;
+
+const EXAMPLES: &str = "\
+Example:
+  dfs-cli meta discard-unknown
+
+After `meta recover`, storage nodes keep the chunks of files that the recovered metadata does not know, because a newer backup could bring these files back. `dfs-cli status` shows their size. This command deletes them for good. Use it when you have checked the result of the recovery.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct DiscardArgs {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl DiscardArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        check_can_confirm(self.yes)?;
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |world, client| {
+                let status = client.status().await?;
+                let replicas = count(status.unknown_chunks, "replica", "replicas");
+                let found = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
+                let question = format!(
+                    "storage nodes have found {found} of files that a recovery has lost\n\
+                     delete these and all others for good, so that no backup can bring the files back? [y/N] "
+                );
+                if !self.yes && !confirmed(world, question).await? {
+                    return Err(Failure::new(Exit::Failure, "nothing was deleted"));
+                }
+                client.discard_unknown_chunks(status.history).await?;
+                note(format_args!("gave up the unknown chunks; the storage nodes delete them, {found} so far"));
+                Ok(())
+            },
+        )
+    }
+}

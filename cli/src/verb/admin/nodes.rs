@@ -1,0 +1,231 @@
+//! `nodes`: shows the state of all nodes, or one node in detail.
+
+mod detail;
+pub mod mode;
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::json;
+use crate::view::leaderless::{self, Leaderless};
+use crate::view::moment::span_ms;
+use crate::view::output::show;
+use crate::view::table::Table;
+use clap::{Args, Subcommand};
+use detail::Detail;
+use dfs_client::ClusterNodes;
+use dfs_core::id::NodeName;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{MetadataNodeInfo, NodeMode, StorageNodeInfo};
+use serde_json::json;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli nodes
+  dfs-cli nodes storage-2
+  dfs-cli nodes remove storage-4
+  dfs-cli nodes --json | jq '.storage[] | select(.state != \"alive\")'
+
+Without a metadata leader it shows which metadata nodes respond, and exits with code 5.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub struct NodesArgs {
+    #[command(subcommand)]
+    verb: Option<NodesVerb>,
+    /// Node to show in detail, such as storage-2
+    node: Option<NodeName>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodesVerb {
+    /// Remove a dead or drained storage node from the cluster
+    Remove(mode::RemoveArgs),
+    /// Use a storage node again after a removal, a drain or maintenance
+    Activate(mode::ActivateArgs),
+}
+
+impl NodesArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            Some(NodesVerb::Remove(arguments)) => arguments.run(),
+            Some(NodesVerb::Activate(arguments)) => arguments.run(),
+            None => self.show(),
+        }
+    }
+
+    fn show(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.looking_client(world),
+            async |_, client| {
+                let nodes = match client.nodes().await {
+                    Ok(nodes) => nodes,
+                    Err(error) => {
+                        let show = |known: &Leaderless| show(self.json, || known.json(), || known.table());
+                        return Err(leaderless::explain(client, error, show).await);
+                    }
+                };
+                if let Some(name) = self.node {
+                    let detail = Detail::fetch(client, &nodes, name).await?;
+                    return show(self.json, || detail.json(), || detail.screen());
+                }
+                let json = || {
+                    let metadata: Vec<_> = nodes.metadata.iter().map(json::metadata_node).collect();
+                    let storage: Vec<_> = nodes.storage.iter().map(json::storage_node).collect();
+                    json!({ "metadata": metadata, "storage": storage })
+                };
+                show(self.json, json, || tables(&nodes))
+            },
+        )
+    }
+}
+
+pub fn no_such_node(node: NodeName) -> Failure {
+    Failure::new(Exit::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
+}
+
+fn or_unknown<T: ToString>(value: Option<T>) -> String {
+    value.map_or("?".to_owned(), |value| value.to_string())
+}
+
+fn ago(silent_ms: Option<u64>) -> String {
+    or_unknown(silent_ms.map(|ms| format!("{} ago", span_ms(ms))))
+}
+
+fn tables(nodes: &ClusterNodes) -> String {
+    let mut metadata = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT"]);
+    for node in &nodes.metadata {
+        let MetadataNodeInfo { address, leads, term, matched, silent_ms, .. } = node;
+        let role = role(node);
+        let contact = if *leads { "-".to_owned() } else { ago(*silent_ms) };
+        metadata.row([
+            &NodeName::metadata(address.node),
+            &address.address,
+            &role,
+            term,
+            &or_unknown(*matched),
+            &contact,
+        ]);
+    }
+    let mut storage =
+        Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING", "LOCATION"]);
+    for node in &nodes.storage {
+        storage.row([
+            &NodeName::storage(node.address.node),
+            &node.address.address,
+            &state(node),
+            &node.incarnation,
+            &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
+            &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
+            &or_unknown(node.load.map(|load| load.pending_copies)),
+            &node.location,
+        ]);
+    }
+    format!("{metadata}\n{storage}")
+}
+
+pub fn role(node: &MetadataNodeInfo) -> &'static str {
+    match node.fault {
+        _ if node.leads => "leader",
+        Some(fault) => fault.word(),
+        None if node.votes => "follower",
+        None => "catching up",
+    }
+}
+
+pub fn state(node: &StorageNodeInfo) -> String {
+    let read_only = match node.load {
+        Some(load) if load.disk_hangs => ", disk hangs",
+        Some(load) if load.refuses_chunks => ", read-only",
+        _ => "",
+    };
+    let slow = if node.unreachable.is_some() {
+        ", unreachable"
+    } else if node.slow {
+        ", slow"
+    } else {
+        ""
+    };
+    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
+    format!("{}{mode}{read_only}{slow}", node.health)
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+    use dfs_core::id::{Incarnation, NodeId, StoreId};
+    use dfs_core::wire::NodeAddress;
+    use dfs_core::wire::metadata::{Health, StorageLoad};
+
+    pub fn address(node: u64) -> NodeAddress {
+        NodeAddress { node: NodeId(node), address: "127.0.0.1:7102".parse().unwrap() }
+    }
+
+    pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
+        MetadataNodeInfo {
+            address: address(node),
+            leads,
+            term: 1,
+            matched: None,
+            silent_ms,
+            votes: true,
+            differs: false,
+            fault: None,
+        }
+    }
+
+    /// Returns a storage node that has not sent a heartbeat to the leader yet.
+    pub fn storage_node(node: u64) -> StorageNodeInfo {
+        StorageNodeInfo {
+            location: Default::default(),
+            address: address(node),
+            incarnation: Incarnation(4),
+            store: StoreId(1),
+            health: Health::Unknown,
+            mode: NodeMode::Active,
+            silent_ms: None,
+            load: None,
+            slow_for: Vec::new(),
+            slow: false,
+            unreachable: None,
+        }
+    }
+
+    #[test]
+    fn what_is_not_known_is_shown_so() {
+        let load = StorageLoad {
+            capacity_bytes: 2 << 30,
+            available_bytes: 1 << 30,
+            chunk_bytes: 5 << 20,
+            chunk_count: 7,
+            pending_copies: 3,
+            refuses_chunks: true,
+            ..StorageLoad::default()
+        };
+        let full =
+            StorageNodeInfo { health: Health::Alive, silent_ms: Some(1200), load: Some(load), ..storage_node(3) };
+        let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
+        let nodes = ClusterNodes { metadata, storage: vec![storage_node(2), full] };
+        assert_eq!(
+            tables(&nodes),
+            "METADATA    ADDRESS         ROLE      TERM  LOG INDEX  LAST CONTACT\n\
+             metadata-1  127.0.0.1:7102  leader       1          ?  -\n\
+             metadata-2  127.0.0.1:7102  follower     1          ?  1.2 s ago\n\n\
+             STORAGE    ADDRESS         STATE             INCARNATION   USED   FREE  PENDING  LOCATION\n\
+             storage-2  127.0.0.1:7102  unknown                     4      ?      ?        ?\n\
+             storage-3  127.0.0.1:7102  alive, read-only            4  5 MiB  1 GiB        3\n"
+        );
+        let json = json!({
+            "metadata": [json::metadata_node(&nodes.metadata[0])],
+            "storage": [json::storage_node(&nodes.storage[1])],
+        });
+        assert_documented("nodes", &[json]);
+    }
+}

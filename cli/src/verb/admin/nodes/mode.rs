@@ -1,0 +1,277 @@
+//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take a storage node out of service, and back.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::verb::admin::why::way_out;
+use crate::view::moment::{parse_span, span};
+use crate::view::output::note;
+use crate::view::table::count;
+use clap::Args;
+use dfs_client::{Client, DrainProgress, FileName};
+use dfs_core::id::{NodeName, Role};
+use dfs_core::repair::WaitReason;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Minimum time between two counts of what is left on a draining node.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a count is this many times as long as the count, so that it costs the leader little.
+const PAUSE_SHARE: u32 = 9;
+
+const DRAIN_EXAMPLES: &str = "\
+Examples:
+  dfs-cli drain storage-4 && dfs-cli nodes remove storage-4
+  dfs-cli drain storage-4 --cancel
+
+The drain continues if this command is interrupted. Run it again to see the progress.";
+
+const MAINTENANCE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli maintenance storage-2 --for 1h
+  dfs-cli maintenance storage-2 --cancel
+
+The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.";
+
+const REMOVE_EXAMPLES: &str = "\
+Example:
+  dfs-cli nodes remove storage-4
+
+The node must be dead or drained. Its disk is not changed, and `dfs-cli nodes activate` takes it back.";
+
+const ACTIVATE_EXAMPLES: &str = "\
+Example:
+  dfs-cli nodes activate storage-4
+
+The copies of a removed node count again when it has read them back, from ten minutes after its next start.";
+
+#[derive(Args, Debug)]
+struct NodeArgs {
+    /// Storage node, such as storage-2
+    #[arg(value_parser = parse_storage_node)]
+    node: NodeName,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = DRAIN_EXAMPLES)]
+pub struct DrainArgs {
+    /// Start the drain, and do not wait for its end
+    #[arg(long)]
+    no_wait: bool,
+    /// Stop the drain, and use the node again
+    #[arg(long, conflicts_with = "no_wait")]
+    cancel: bool,
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = MAINTENANCE_EXAMPLES)]
+pub struct MaintenanceArgs {
+    /// How long the node may be away
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "1h")]
+    time: Duration,
+    /// Begin although chunks or writes will be unavailable
+    #[arg(long)]
+    force: bool,
+    /// End the maintenance now
+    #[arg(long, conflicts_with_all = ["time", "force"])]
+    cancel: bool,
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = REMOVE_EXAMPLES)]
+pub struct RemoveArgs {
+    /// Remove a dead node although it has the only copies of some chunks
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = ACTIVATE_EXAMPLES)]
+pub struct ActivateArgs {
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+pub fn parse_storage_node(text: &str) -> Result<NodeName, &'static str> {
+    let name = text.parse().ok().filter(|name: &NodeName| name.role == Role::Storage);
+    name.ok_or("name a storage node, such as storage-2; for metadata nodes see `dfs-cli meta`")
+}
+
+impl NodeArgs {
+    fn run(&self, command: impl AsyncFnOnce(&Client, NodeName) -> Result<(), Failure>) -> Result<(), Failure> {
+        run_with_client(|world| self.cluster.client(world), async |_, client| command(client, self.node).await)
+    }
+}
+
+impl DrainArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        self.target.run(async |client, node| {
+            find(client, node).await?;
+            if self.cancel {
+                return activate(client, node).await;
+            }
+            client.set_node_mode(node.id, NodeMode::Draining).await?;
+            note(format_args!("{node} is draining, and is not chosen for new chunks"));
+            if self.no_wait { Ok(()) } else { follow_drain(client, node).await }
+        })
+    }
+}
+
+impl MaintenanceArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        self.target.run(async |client, node| {
+            if find(client, node).await?.mode == NodeMode::Draining {
+                return Err(Failure::new(Exit::Refused, format_args!("{node} is draining"))
+                    .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
+            }
+            if self.cancel {
+                return activate(client, node).await;
+            }
+            if self.force {
+                let until = client.status().await?.cluster_time.plus(self.time);
+                client.set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
+            } else {
+                client.begin_maintenance(node.id, self.time).await?;
+            }
+            note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
+            Ok(())
+        })
+    }
+}
+
+impl RemoveArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        self.target.run(async |client, node| {
+            let mut example = String::new();
+            let remember = |file: FileAtRisk| {
+                if file.totals.unavailable > 0 {
+                    example = format!(", such as of {}", describe(file.kind, &file.name));
+                }
+            };
+            let left = client.count_copies(Some(node.id), remember).await?;
+            let info = find(client, node).await?;
+            let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
+            if info.health != Health::Dead && !is_drained {
+                return Err(Failure::new(Exit::Refused, format_args!("{node} is neither dead nor drained"))
+                    .hint(format_args!("run `dfs-cli drain {node}` first")));
+            }
+            let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
+            if left.unavailable > 0 && !self.force {
+                return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}")).hint(
+                    "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
+                ));
+            }
+            client.set_node_mode(node.id, NodeMode::Removed).await?;
+            match left.unavailable {
+                0 => note(format_args!("removed {node}")),
+                _ => note(format_args!("removed {node}, and with it {only}")),
+            }
+            Ok(())
+        })
+    }
+}
+
+impl ActivateArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        self.target.run(activate)
+    }
+}
+
+async fn activate(client: &Client, node: NodeName) -> Result<(), Failure> {
+    client.set_node_mode(node.id, NodeMode::Active).await?;
+    note(format_args!("{node} is active"));
+    Ok(())
+}
+
+pub async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Failure> {
+    let found = client.nodes().await?.storage.into_iter().find(|info| info.address.node == node.id);
+    found.ok_or_else(|| super::no_such_node(node))
+}
+
+/// Prints the progress of a drain until all chunks of the node have all their copies elsewhere.
+async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
+    let began = Instant::now();
+    let (mut most_bytes, mut printed) = (0, String::new());
+    loop {
+        let counting = Instant::now();
+        let progress = client.drain_progress(node.id, began).await?;
+        let (left, info) = (progress.left, &progress.node);
+        if info.mode != NodeMode::Draining {
+            return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
+        }
+        if progress.is_done() {
+            note(format_args!(
+                "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
+            ));
+            return Ok(());
+        }
+        if !progress.oversized.is_empty() {
+            return Err(too_many_copies(node, &progress));
+        }
+        let (chunks, bytes) = (count(left.under_replicated, "chunk", "chunks"), left.under_replicated_bytes);
+        most_bytes = bytes.max(most_bytes);
+        let repair = client.status().await?.repair;
+        let stuck = repair.held_back.into_keys().find(|_| repair.copies_under_way == 0);
+        let is_lost = info.health == Health::Dead && left.unavailable > 0;
+        let waits =
+            stuck.or(is_lost.then_some(WaitReason::NoCopyLeft)).or((!repair.listened).then_some(WaitReason::Listening));
+        let waits = waits.map(|why| format!("; {why}{}", stuck_files(why, &progress))).unwrap_or_default();
+        let line = match left.under_replicated {
+            0 => format!("waiting until {node} has reported its chunks of open uploads"),
+            _ => format!("{chunks} ({}) to move{waits}", ByteCount(bytes)),
+        };
+        if line != printed {
+            let seconds = began.elapsed().as_secs_f64() * bytes as f64 / (most_bytes - bytes) as f64;
+            match Duration::try_from_secs_f64(seconds) {
+                Ok(time) if waits.is_empty() && bytes > 0 => note(format_args!("{line}, about {} left", span(time))),
+                _ => note(&line),
+            }
+            printed = line;
+        }
+        sleep(COUNT_INTERVAL.max(counting.elapsed() * PAUSE_SHARE)).await;
+    }
+}
+
+/// Names the files that a drain waits for, and the way out, if the wait needs an operator.
+fn stuck_files(why: WaitReason, progress: &DrainProgress) -> String {
+    if !why.is_stuck() {
+        return String::new();
+    }
+    let files = progress.files.iter().map(|(kind, name)| format!("\n  {}", describe(*kind, name)));
+    format!(": {}. Among the files:{}", way_out(why), files.collect::<String>())
+}
+
+/// Lists the files that need more copies than the other nodes can have.
+fn too_many_copies(node: NodeName, progress: &DrainProgress) -> Failure {
+    for ((kind, name), copies) in &progress.oversized {
+        note(format_args!("{} needs {copies} copies", describe(*kind, name)));
+    }
+    let staying = progress.staying;
+    let lower = match progress.oversized.keys().any(|(kind, _)| *kind == FileKind::Named) {
+        true => format!("run `dfs-cli replication --name NAME --copies {staying}` for each file"),
+        false => "let the uploads finish".to_owned(),
+    };
+    let cause =
+        format!("the drain of {node} cannot end: files need more copies than the {staying} other nodes can have");
+    Failure::new(Exit::Refused, cause)
+        .hint(format_args!("add a storage node, or {lower}; then run this command again. {node} is still draining"))
+}
+
+fn describe(kind: FileKind, name: &FileName) -> String {
+    match kind {
+        FileKind::Named => name.to_string(),
+        FileKind::Upload => format!("{name} (open upload)"),
+        FileKind::Removed => format!("{name} (deleted or replaced)"),
+    }
+}

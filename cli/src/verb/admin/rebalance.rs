@@ -1,0 +1,96 @@
+//! `rebalance`: follows the automatic rebalancing until it stops.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, print};
+use crate::view::table::{Table, count};
+use clap::Args;
+use dfs_client::Client;
+use dfs_core::id::NodeName;
+use dfs_core::repair::{BalanceState, BalanceSummary};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::StorageLoad;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Time between two looks. The leader has noticed a new node by then.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli rebalance
+  dfs-cli settings set rebalance_mib_per_s=200      move faster; 0 stops
+
+The cluster rebalances by itself, also without this command.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct RebalanceArgs {
+    /// Only show how full the nodes are
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl RebalanceArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| {
+                if !self.no_wait {
+                    follow(client).await?;
+                }
+                let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
+                for node in client.nodes().await?.storage {
+                    let Some(load) = node.load else { continue };
+                    let (name, state) = (NodeName::storage(node.address.node), super::nodes::state(&node));
+                    table.row([&name, &node.location, &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
+                }
+                print(table)
+            },
+        )
+    }
+}
+
+async fn follow(client: &Client) -> Result<(), Failure> {
+    let mut printed = None;
+    loop {
+        sleep(INTERVAL).await;
+        let balance = client.status().await?.repair.balance;
+        if balance.state == BalanceState::Off {
+            return Err(Failure::new(Exit::Refused, "rebalancing is off")
+                .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
+        }
+        if printed.replace(balance) != Some(balance) {
+            note(progress(balance));
+        }
+        if balance.state == BalanceState::Balanced {
+            return match client.count_copies(None, drop).await?.misplaced {
+                0 => Ok(()),
+                chunks => Err(Failure::new(
+                    Exit::Incomplete,
+                    format_args!("{} misplaced, and cannot move now", count(chunks, "chunk is", "chunks are")),
+                )
+                .hint("`dfs-cli fsck` lists the files, and `dfs-cli why FILE` the reasons")),
+            };
+        }
+    }
+}
+
+pub fn progress(BalanceSummary { state, moves, bytes }: BalanceSummary) -> String {
+    match moves {
+        0 => state.word().to_owned(),
+        _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
+    }
+}
+
+/// Returns the part of a node's room for chunks that is used.
+pub fn fill(load: &StorageLoad) -> String {
+    format!(
+        "{:.1} %",
+        100.0 * load.chunk_bytes as f64 / load.chunk_bytes.saturating_add(load.available_bytes).max(1) as f64
+    )
+}

@@ -1,0 +1,179 @@
+//! `settings`: shows and changes cluster-wide settings.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, show};
+use clap::{Args, Subcommand};
+use dfs_core::settings::{
+    CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingChange, SettingKey, SettingUnit, write_quorum,
+};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli settings show
+  dfs-cli settings set dead_after_ms=5min
+
+Each node also has settings of its own: see dfs-cli node --help.";
+
+const SHOW_EXAMPLES: &str = "\
+Examples:
+  dfs-cli settings show
+  dfs-cli settings show --json | jq '.settings[] | select(.value != .default) | .key'";
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  dfs-cli settings set replication=2
+  dfs-cli settings set heartbeat_interval_ms=1s suspect_after_ms=3s dead_after_ms=10s
+
+Several settings change together or not at all. Times need a unit: ms, s, min, h or d.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct SettingsArgs {
+    #[command(subcommand)]
+    verb: SettingsVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum SettingsVerb {
+    /// Show all settings
+    #[command(after_help = SHOW_EXAMPLES)]
+    Show {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Change one or more settings
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// Settings to change, with their new values
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        changes: Vec<SettingChange>,
+        /// Print errors only
+        #[arg(short, long)]
+        quiet: bool,
+        /// Accept more copies than there are zones
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+impl SettingsArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            SettingsVerb::Show { json, cluster } => run_with_client(
+                |world| cluster.client(world),
+                async |_, client| {
+                    let settings = client.settings().await?;
+                    show(json, || settings_json(&settings), || screen(&settings))
+                },
+            ),
+            SettingsVerb::Set { changes, quiet, force, cluster } => {
+                check_unique(&changes)?;
+                run_with_client(
+                    |world| cluster.client(world),
+                    async |_, client| {
+                        if let Some(copies) =
+                            changes.iter().find(|change| change.key == SettingKey::Replication && !force)
+                        {
+                            crate::verb::file::replication::check_zones(client, copies.value).await?;
+                        }
+                        let settings = client.change_settings(changes.clone()).await?;
+                        for SettingChange { key, .. } in changes.iter().filter(|_| !quiet) {
+                            note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));
+                        }
+                        Ok(())
+                    },
+                )
+            }
+        }
+    }
+}
+
+fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
+    let mut keys = BTreeSet::new();
+    match changes.iter().find(|change| !keys.insert(change.key)) {
+        Some(change) => Err(Failure::new(Exit::Usage, format_args!("{} is given twice", change.key))),
+        None => Ok(()),
+    }
+}
+
+fn screen(settings: &ClusterSettings) -> String {
+    let mut text = String::new();
+    for setting in CLUSTER_SETTINGS {
+        let (value, default) = (setting.shown(settings.get(setting.key)), setting.shown(setting.default()));
+        text += &format!("{} = {value} (default: {default})\n", setting.name);
+        text += &format!("    {}\n    {}\n", setting.about, setting.bounds());
+    }
+    let (copies, quorum) = (settings.replication, write_quorum(settings.replication));
+    text + &format!("\nAn upload succeeds once {quorum} of {copies} copies of every chunk are durable.\n")
+}
+
+fn settings_json(settings: &ClusterSettings) -> Value {
+    let setting = |setting: &ClusterSetting| {
+        let unit = match setting.unit {
+            SettingUnit::Count => "count",
+            SettingUnit::Milliseconds => "ms",
+        };
+        json!({
+            "key": setting.name,
+            "value": settings.get(setting.key),
+            "default": setting.default(),
+            "unit": unit,
+            "min": setting.min,
+            "max": setting.max,
+            "constraint": setting.relation,
+            "description": setting.about,
+        })
+    };
+    json!({
+        "settings": CLUSTER_SETTINGS.iter().map(setting).collect::<Vec<_>>(),
+        "write_quorum": write_quorum(settings.replication),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+
+    #[test]
+    fn the_operators_manual_has_every_setting_of_the_cluster() {
+        let manual = include_str!("../../../../docs/OPERATIONS.md");
+        for setting in CLUSTER_SETTINGS {
+            let (name, about, bounds) = (setting.name, setting.about, setting.bounds());
+            let row = format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
+            assert!(manual.contains(&row), "docs/OPERATIONS.md lacks: {row}");
+        }
+    }
+
+    #[test]
+    fn values_are_shown_with_their_units_beside_their_defaults() {
+        let settings = ClusterSettings { replication: 2, dead_after_ms: 90_000, ..ClusterSettings::default() };
+        let screen = screen(&settings);
+        assert!(screen.contains("dead_after_ms = 90 s (default: 30 s)\n"), "{screen}");
+        assert!(screen.contains("2 of 2 copies"), "{screen}");
+        let json = settings_json(&settings);
+        let setting = &json["settings"][3];
+        assert_eq!((&setting["key"], &setting["value"]), (&"dead_after_ms".into(), &90_000.into()));
+        assert_eq!((&setting["default"], &setting["unit"]), (&30_000.into(), &"ms".into()));
+        assert_documented("settings show", &[json]);
+    }
+
+    #[test]
+    fn a_setting_is_named_once() {
+        let changes = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
+        assert!(check_unique(&changes(&["replication=1", "dead_after_ms=1min"])).is_ok());
+        let failure = check_unique(&changes(&["replication=1", "replication=2"])).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("replication"), "{failure}");
+    }
+}

@@ -1,0 +1,394 @@
+//! `status`: shows the state of the cluster on one screen.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::local::certificate::{authority_warning, expiry_warning};
+use crate::view::leaderless::{self, Leaderless};
+use crate::view::moment::{span, span_ms};
+use crate::view::node_report::{self, NodeReport};
+use crate::view::output::{note, show};
+use crate::view::table::{count, labelled};
+use clap::Args;
+use dfs_client::Client;
+use dfs_core::health::Severity;
+use dfs_core::id::{NodeName, Role};
+use dfs_core::location::LEVELS;
+use dfs_core::repair::RepairSummary;
+use dfs_core::settings::SettingKey;
+use dfs_core::time::{ClusterTime, WallTime, whole_milliseconds};
+use dfs_core::unit::{ByteCount, Milliseconds};
+use dfs_core::wire::metadata::{ClusterSummary, Health, MetadataNodeInfo, NodeMode, UnhealthyNode};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli status
+  dfs-cli status --actors
+  dfs-cli status --json | jq .storage.alive
+
+Without a metadata leader it shows what the metadata nodes know, and exits with code 5.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct StatusArgs {
+    /// Show the actors (restartable components) of all nodes instead
+    #[arg(long)]
+    actors: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl StatusArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.looking_client(world),
+            async |world, client| {
+                if self.actors {
+                    return match client.nodes().await {
+                        Ok(nodes) => self.show_actors(&node_report::fetch_all(client, &nodes).await),
+                        Err(error) => {
+                            Err(leaderless::explain(client, error, |known| self.show_actors(&known.members)).await)
+                        }
+                    };
+                }
+                match client.status().await {
+                    Ok(summary) => {
+                        warn_of_expiry(client, world.wall_clock.now()).await;
+                        let listen_ms = client.settings().await?.dead_after_ms;
+                        show(self.json, || json(&summary), || screen(&summary, listen_ms))
+                    }
+                    Err(error) => {
+                        let show = |known: &Leaderless| show(self.json, || known.json(), || known.screen());
+                        Err(leaderless::explain(client, error, show).await)
+                    }
+                }
+            },
+        )
+    }
+
+    fn show_actors(&self, nodes: &[NodeReport]) -> Result<(), Failure> {
+        let json = || json!({ "nodes": nodes.iter().map(node_report::json).collect::<Vec<_>>() });
+        show(self.json, json, || node_report::actors_table(nodes))
+    }
+}
+
+/// Warns if the authority or the certificate of a node expires soon. Nodes that do not respond are left out.
+async fn warn_of_expiry(client: &Client, now: WallTime) {
+    if let Some(warning) = authority_warning(client.authority_expires(), now) {
+        note(format_args!("warning: {warning}"));
+    }
+    let Ok(nodes) = client.nodes().await else { return };
+    let describe = async |node: &MetadataNodeInfo| {
+        let description = client.describe_node(node.address.address, Role::Metadata).await.ok()?;
+        Some((description.certificate_expires, NodeName::metadata(node.address.node)))
+    };
+    let metadata = join_all(nodes.metadata.iter().filter(|node| node.responds()).map(describe)).await;
+    let storage =
+        nodes.storage.iter().map(|node| Some((node.load?.certificate_expires?, NodeName::storage(node.address.node))));
+    let first = storage.chain(metadata).flatten().min();
+    if let Some(warning) = first.and_then(|(expires, node)| expiry_warning(&node, expires, now)) {
+        note(format_args!("warning: {warning}"));
+    }
+}
+
+/// Formats the state of the cluster for people. `listen_ms` is how long a new leader waits for reports before it
+/// declares storage nodes dead.
+fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
+    let leader = NodeName::metadata(summary.leader.node);
+    let (address, term, applied) = (summary.leader.address, summary.term, summary.applied);
+    let (files, bytes) = (count(summary.files, "file", "files"), ByteCount(summary.file_bytes));
+    let uploads = count(summary.open_uploads, "open upload", "open uploads");
+    let copies = count(summary.pending_copies, "copy", "copies");
+    labelled([
+        ("cluster", summary.cluster.to_string()),
+        ("leader", format!("{leader} at {address} (term {term}, log index {applied})")),
+        ("metadata", metadata(summary)),
+        ("storage", storage(summary)),
+        ("files", format!("{files}, {bytes}; {uploads}")),
+        ("space", space(summary)),
+        ("deleted", deleted(summary)),
+        ("copies", format!("replication {}; {copies} pending", summary.replication)),
+        ("domains", domains(summary)),
+        ("balance", super::rebalance::progress(summary.repair.balance)),
+        ("backups", backups(summary)),
+        ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
+        ("health", health(summary)),
+    ])
+}
+
+/// Returns the verdict on the cluster, followed by one line for each problem.
+fn health(summary: &ClusterSummary) -> String {
+    let problems = summary.problems.iter().map(|problem| format!("\n{}: {problem}", problem.severity().word()));
+    verdict(summary).to_owned() + &problems.collect::<String>()
+}
+
+fn verdict(summary: &ClusterSummary) -> &'static str {
+    summary.severity().map_or("ok", Severity::word)
+}
+
+/// Describes the space for files, what limits it, and the space of the disks.
+fn space(summary: &ClusterSummary) -> String {
+    if summary.storage_alive == 0 {
+        return "unknown: no storage node is alive".to_owned();
+    }
+    let usable = &summary.usable;
+    let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
+    text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
+    if !usable.limited_by.is_empty() {
+        let (nodes, stranded) = (limiting_nodes(summary).join(", "), ByteCount(usable.stranded_bytes));
+        text += &format!(
+            "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
+            summary.replication
+        );
+    }
+    text
+}
+
+fn limiting_nodes(summary: &ClusterSummary) -> Vec<String> {
+    summary.usable.limited_by.iter().map(|node| NodeName::storage(*node).to_string()).collect()
+}
+
+/// Returns the numbers of failure domains, and the smallest kind of which there are too few for all copies.
+fn domains(summary: &ClusterSummary) -> String {
+    let levels = LEVELS.into_iter().zip(summary.domains).filter(|(level, number)| *number > 1 || *level == "host");
+    let text = levels.clone().map(|(level, number)| count(number as u64, level, &format!("{level}s")));
+    let text = text.collect::<Vec<_>>().join(", ");
+    match levels.rev().find(|(_, number)| (1..summary.replication.into()).contains(number)) {
+        Some((level, _)) => format!("{text}; copies of a chunk have to share a {level}"),
+        None => text,
+    }
+}
+
+/// Describes the space of deleted files that is not free yet.
+fn deleted(summary: &ClusterSummary) -> String {
+    let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
+    let restorable = format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes));
+    let waits = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
+    let freed = format!("{} to be freed by the storage nodes{waits}", ByteCount(summary.pending_deletion_bytes));
+    match (summary.restorable_bytes, summary.pending_deletion_bytes) {
+        (0, 0) => "nothing".to_owned(),
+        (_, 0) => restorable,
+        (0, _) => freed,
+        _ => format!("{restorable}; {freed}"),
+    }
+}
+
+/// Describes the backups of the metadata that storage nodes keep.
+fn backups(summary: &ClusterSummary) -> String {
+    match summary.backup_age_ms {
+        Some(age_ms) => {
+            let nodes = count(u64::from(summary.backups), "storage node has", "storage nodes have");
+            format!("latest {} ago; {nodes} a recent one", span_ms(age_ms))
+        }
+        None => "none yet".to_owned(),
+    }
+}
+
+fn metadata(summary: &ClusterSummary) -> String {
+    let mut text = format!("{} of {} responding", summary.metadata_responding, summary.metadata_nodes);
+    for node in &summary.metadata_troubled {
+        let name = NodeName::metadata(node.address.node);
+        if node.differs {
+            text += &format!(
+                "\n{name} has diverged from the other metadata nodes: move its data directory aside, use --join"
+            );
+        } else if let Some(fault) = node.fault {
+            text += &format!("\n{name}: {}", fault.word());
+        } else if node.responds() {
+            let percent = node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
+            text += &format!("\n{name} is catching up ({percent} %) and has no vote yet");
+        } else {
+            let silence = node.silent_ms.map_or_else(String::new, |silent_ms| format!(" for {}", span_ms(silent_ms)));
+            text += &format!("\n{name} has not responded{silence}");
+        }
+    }
+    text
+}
+
+fn storage(summary: &ClusterSummary) -> String {
+    let mut text = format!("{} of {} alive", summary.storage_alive, summary.storage_nodes);
+    let known = summary.storage_alive + summary.storage_suspect + summary.storage_dead;
+    for (nodes, state) in [
+        (summary.storage_suspect, "suspect"),
+        (summary.storage_dead, "dead"),
+        (summary.storage_nodes.saturating_sub(known), "unknown"),
+    ] {
+        if nodes > 0 {
+            text += &format!(", {nodes} {state}");
+        }
+    }
+    for node in &summary.storage_troubled {
+        text += &format!("\n{} is {}", NodeName::storage(node.address.node), condition(node, summary.cluster_time));
+    }
+    match summary.storage_troubled_more {
+        0 => text,
+        more => text + &format!("\nand {more} more: see `dfs-cli nodes`"),
+    }
+}
+
+/// Describes what is wrong with a storage node, and how the leader knows.
+pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
+    let mut text = node.health.to_string();
+    if let (Health::Suspect | Health::Dead, Some(change)) = (node.health, node.changed) {
+        text += &format!(": {}", change.cause);
+    }
+    if let (Health::Suspect | Health::Dead, Some(silent_ms)) = (node.health, node.silent_ms) {
+        text += &format!("; last heartbeat {} ago", span_ms(silent_ms));
+    }
+    match node.mode {
+        NodeMode::Active => {}
+        NodeMode::Maintenance { until } => text += &format!("; in maintenance for another {}", span(until.since(now))),
+        mode => text += &format!("; {mode}"),
+    }
+    if node.refuses_chunks {
+        text += "; read-only because its disk is full or failed";
+    }
+    if let Some(unreachable) = &node.unreachable {
+        let by: Vec<String> = unreachable.by.iter().map(|by| NodeName::storage(*by).to_string()).collect();
+        text += &format!(
+            "; unreachable from {} for {}: check its network and firewall",
+            by.join(", "),
+            span(unreachable.time)
+        );
+    } else if node.slow {
+        text += "; slow, so it gets less work";
+    }
+    text
+}
+
+/// Describes the progress of repair. Does not report a healthy cluster before the leader has searched all chunks for
+/// missing copies. `listen_ms` is how long a new leader waits for reports from storage nodes.
+pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> String {
+    if !repair.listened {
+        let limit = Milliseconds(listen_ms);
+        return format!("unknown: the new leader is waiting for storage nodes to report (up to {limit})");
+    }
+    let scan = match repair.swept {
+        Some(ago) => format!("last scan {} ago", span(ago)),
+        None => "the first scan is not finished".to_owned(),
+    };
+    if repair.chunks_below == 0 {
+        return match repair.swept {
+            Some(_) if repair.copies_under_way > 0 => {
+                format!("moving {}; {scan}", count(repair.copies_under_way, "copy", "copies"))
+            }
+            Some(_) if pending_copies > 0 => format!("waiting for the pending copies; {scan}"),
+            Some(_) => format!("nothing to do; {scan}"),
+            None => format!("unknown: {scan}"),
+        };
+    }
+    let chunks = |number| count(number, "chunk", "chunks");
+    let files = |number| count(number, "file", "files");
+    let mut text = if repair.more { "more than ".to_owned() } else { String::new() };
+    text += &format!("{} of {} under-replicated", chunks(repair.chunks_below), files(repair.files_below));
+    if repair.chunks_unavailable > 0 {
+        text += &format!(", {} of {} unavailable", chunks(repair.chunks_unavailable), files(repair.files_unavailable));
+    }
+    let (copies, bytes) = (count(repair.copies_missing, "copy", "copies"), ByteCount(repair.bytes_missing));
+    text += &format!("\n{copies} to make ({bytes}), {} in progress", repair.copies_under_way);
+    if let Some(eta) = repair.eta {
+        text += &format!(", about {} left", span(eta));
+    }
+    for (reason, number) in &repair.held_back {
+        text += &format!("\n{} waiting: {reason}", chunks(*number));
+    }
+    text + "\n" + &scan
+}
+
+fn json(summary: &ClusterSummary) -> Value {
+    let unhealthy = |node: &UnhealthyNode| {
+        json!({
+            "name": NodeName::storage(node.address.node).to_string(),
+            "address": node.address.address.to_string(),
+            "state": node.health.to_string(),
+            "state_for_ms": node.changed.map(|change| whole_milliseconds(summary.cluster_time.since(change.at))),
+            "cause": node.changed.map(|change| change.cause.to_string()),
+            "last_contact_ms": node.silent_ms,
+            "mode": node.mode.to_string(),
+            "read_only": node.refuses_chunks,
+            "slow": node.slow,
+            "unreachable": node.unreachable.is_some(),
+        })
+    };
+    let metadata_names = |is_listed: fn(&&MetadataNodeInfo) -> bool| -> Vec<String> {
+        let nodes = summary.metadata_troubled.iter().filter(is_listed);
+        nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect()
+    };
+    let has_storage = summary.storage_alive > 0;
+    let repair = &summary.repair;
+    let waiting = repair.held_back.iter();
+    let waiting = waiting.map(|(reason, chunks)| json!({ "reason": reason.to_string(), "chunks": chunks }));
+    let problems = summary.problems.iter().map(|problem| {
+        json!({ "kind": problem.kind(), "severity": problem.severity().word(), "message": problem.to_string() })
+    });
+    json!({
+        "cluster": summary.cluster.to_string(),
+        "health": verdict(summary),
+        "problems": problems.collect::<Vec<_>>(),
+        "leader": {
+            "name": NodeName::metadata(summary.leader.node).to_string(),
+            "address": summary.leader.address.to_string(),
+            "term": summary.term,
+            "applied_index": summary.applied,
+        },
+        "metadata": {
+            "nodes": summary.metadata_nodes,
+            "responding": summary.metadata_responding,
+            "not_responding": metadata_names(|node| !node.responds()),
+            "catching_up": metadata_names(|node| node.responds() && !node.votes),
+            "differing": metadata_names(|node| node.differs),
+        },
+        "storage": {
+            "nodes": summary.storage_nodes,
+            "alive": summary.storage_alive,
+            "suspect": summary.storage_suspect,
+            "dead": summary.storage_dead,
+            "unhealthy": summary.storage_troubled.iter().map(unhealthy).collect::<Vec<_>>(),
+            "unhealthy_omitted": summary.storage_troubled_more,
+        },
+        "backups": { "nodes": summary.backups, "latest_age_ms": summary.backup_age_ms },
+        "files": summary.files,
+        "file_bytes": summary.file_bytes,
+        "open_uploads": summary.open_uploads,
+        "restorable_bytes": summary.restorable_bytes,
+        "pending_deletion_bytes": summary.pending_deletion_bytes,
+        "unknown_bytes": summary.unknown_bytes,
+        "deletion_waits_for": summary.freeing_waits.map(|wait| wait.to_string()),
+        "capacity_bytes": has_storage.then_some(summary.capacity_bytes),
+        "available_bytes": has_storage.then_some(summary.available_bytes),
+        "usable": has_storage.then(|| json!({
+            "total_bytes": summary.usable.total_bytes,
+            "free_bytes": summary.usable.free_bytes,
+            "stranded_bytes": summary.usable.stranded_bytes,
+            "limited_by": limiting_nodes(summary),
+        })),
+        "replication": summary.replication,
+        "domains": { "zones": summary.domains[0], "racks": summary.domains[1], "hosts": summary.domains[2] },
+        "balance": { "state": repair.balance.state.word(), "moves": repair.balance.moves, "bytes": repair.balance.bytes },
+        "pending_copies": summary.pending_copies,
+        "repair": repair.listened.then(|| json!({
+            "last_scan_ms": repair.swept.map(whole_milliseconds),
+            "under_replicated_chunks": repair.chunks_below,
+            "under_replicated_files": repair.files_below,
+            "unavailable_chunks": repair.chunks_unavailable,
+            "unavailable_files": repair.files_unavailable,
+            "missing_copies": repair.copies_missing,
+            "missing_bytes": repair.bytes_missing,
+            "truncated": repair.more,
+            "copies_in_progress": repair.copies_under_way,
+            "copies_made": repair.copies_made,
+            "copies_failed": repair.orders_failed,
+            "eta_ms": repair.eta.map(whole_milliseconds),
+            "waiting": waiting.collect::<Vec<_>>(),
+        })),
+        "cluster_time_ms": summary.cluster_time.0,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,230 @@
+//! `why`: explains the state of a file, a chunk or a storage node.
+
+use super::{events, nodes, rebalance, status};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::moment::span;
+use crate::view::output::show;
+use crate::view::table::{Table, count, labelled};
+use clap::Args;
+use dfs_client::{Client, FileName, FileTarget};
+use dfs_core::id::{ChunkIndex, FileId, NodeName};
+use dfs_core::meta::{CopyChange, ReceiptRecord};
+use dfs_core::repair::{ChunkExplanation, NodeVerdict, WaitReason};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::membership::CopyReason;
+use dfs_core::wire::metadata::{ChunkTotals, ExplainChunks, Extent, Health, NodeMode, ReceiptFilter, StorageNodeInfo};
+use serde_json::Value;
+
+/// Maximum number of receipts and of events that are shown.
+const HISTORY_MAX: usize = 8;
+/// Maximum number of storage nodes that are shown for a chunk.
+const NODES_MAX: usize = 32;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state
+  dfs-cli why 17:3                a chunk, as named in errors and logs
+  dfs-cli why storage-2";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct WhyArgs {
+    /// File, chunk or storage node
+    #[arg(value_name = "FILE|CHUNK|NODE", required_unless_present = "name", conflicts_with = "name")]
+    subject: Option<String>,
+    /// Name of a file, also if it looks like a chunk or a node
+    #[arg(short, long)]
+    name: Option<FileName>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// The parts of an answer, each with its label.
+type Answer = Vec<(&'static str, String)>;
+
+impl WhyArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let answer = run_with_client(|world| self.cluster.client(world), async |_, client| self.answer(client).await)?;
+        let json = || answer.iter().map(|(label, text)| (*label, Value::from_iter(text.lines()))).collect();
+        show(self.json, json, || labelled(answer.iter().filter(|(_, text)| !text.is_empty()).cloned()))
+    }
+
+    async fn answer(&self, client: &Client) -> Result<Answer, Failure> {
+        let subject = self.subject.as_deref().unwrap_or_default();
+        if subject.parse::<NodeName>().is_ok() {
+            return node(
+                client,
+                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(Exit::Usage, why))?,
+            )
+            .await;
+        }
+        if let Some((file, index)) = subject.split_once(':')
+            && let (Ok(file), Ok(index)) = (file.parse(), index.parse())
+        {
+            let range = ExplainChunks { content: FileId(file), first: ChunkIndex(index), last: ChunkIndex(index) };
+            let found = client.explain(vec![range]).await?;
+            return chunk(
+                client,
+                &found.ok_or_else(|| Failure::new(Exit::NotFound, format_args!("there is no chunk {subject}")))?,
+            )
+            .await;
+        }
+        let name = self.name.clone().map_or_else(|| FileName::new(subject), Ok);
+        file(client, name.map_err(|why| Failure::new(Exit::Usage, why))?).await
+    }
+}
+
+async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
+    let info = client.stat(FileTarget::Name(name)).await?;
+    let range = |extent: &Extent| {
+        let index =
+            |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
+        ExplainChunks {
+            content: extent.content,
+            first: index(extent.from),
+            last: index(extent.from + extent.length - 1),
+        }
+    };
+    let ranges = client.extents(info.file).await?.extents.iter().map(range).collect();
+    let Some(worst) = client.explain(ranges).await? else {
+        let what = if info.size == 0 { "empty" } else { "one hole" };
+        return Ok(vec![("file", format!("{} is {what}, and needs no storage node", info.name))]);
+    };
+    let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
+    Ok([vec![("file", line)], chunk(client, &worst).await?].concat())
+}
+
+async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<Answer, Failure> {
+    let known = client.nodes().await?.storage;
+    let mut table = Table::new([""; 4]).without_heading();
+    for (verdict, id) in told.nodes.iter().take(NODES_MAX) {
+        let Some(node) = known.iter().find(|node| node.address.node == *id) else { continue };
+        table.row([&NodeName::storage(*id), &node.location, &nodes::state(node), &verdict_text(*verdict)]);
+    }
+    let more = match told.nodes.len().saturating_sub(NODES_MAX) {
+        0 => String::new(),
+        more => format!("and {more} more"),
+    };
+    let next = match told.waits {
+        Some(why) => way_out(why),
+        None if told.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
+        None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
+        None => "nothing to do",
+    };
+    let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.file, told.chunk.index)).await?;
+    let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
+    Ok(vec![
+        ("chunk", format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)),
+        ("waits", told.waits.map(|why| why.to_string()).unwrap_or_default()),
+        ("next", next.to_owned()),
+        ("nodes", format!("{table}{more}").trim_end().to_owned()),
+        ("receipts", if receipts.is_empty() { placed.to_owned() } else { receipts }),
+    ])
+}
+
+fn verdict_text(verdict: NodeVerdict) -> &'static str {
+    match verdict {
+        NodeVerdict::Verified => "has a copy, and has read it back",
+        NodeVerdict::Holds => "has a copy",
+        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
+        NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
+        NodeVerdict::Receives => "is getting a copy",
+        NodeVerdict::Free => "could take a copy",
+        NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
+        NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
+        NodeVerdict::NoRoom => "not chosen: its disk is full or has failed",
+        NodeVerdict::Unusable => "not chosen in this state",
+    }
+}
+
+pub fn way_out(why: WaitReason) -> &'static str {
+    match why {
+        WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
+        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
+        WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
+        WaitReason::NoTarget => "start or add a storage node, or make room on one",
+        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
+            "start or add a host, or make room on the one without a copy"
+        }
+        WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
+        WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
+            "wait, or raise the setting repair_share"
+        }
+        WaitReason::Listening | WaitReason::UploadUnderWay | WaitReason::LeftToPrimary | WaitReason::UnderWay => {
+            "wait; repair needs no help"
+        }
+    }
+}
+
+async fn node(client: &Client, name: NodeName) -> Result<Answer, Failure> {
+    let (info, summary) = (nodes::mode::find(client, name).await?, client.status().await?);
+    let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
+    let state = troubled.map_or_else(|| nodes::state(&info), |node| status::condition(node, summary.cluster_time));
+    let disk = info.load.map(|load| {
+        format!("{} full; {} since its start", rebalance::fill(&load), count(load.disk_errors, "error", "errors"))
+    });
+    let left = client.count_copies(Some(name.id), drop).await?;
+    let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
+    let all = client.events(0).await?;
+    let events: Vec<String> =
+        all.iter().filter(|(_, event)| event.node == Some(name.id)).map(|(_, event)| events::line(event)).collect();
+    Ok(vec![
+        ("node", format!("{name} in {} is {state}", info.location)),
+        ("disk", disk.unwrap_or_default()),
+        ("chunks", format!("{chunks} count on it; without it {lacking} lack a copy, and {only} have none")),
+        ("next", next_for(&info, name, left)),
+        ("events", events[events.len().saturating_sub(HISTORY_MAX)..].join("\n")),
+        ("receipts", receipts(client, ReceiptFilter::Node(name.id)).await?),
+    ])
+}
+
+fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String {
+    match (info.mode, info.health) {
+        (_, Health::Dead) if left.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
+        (NodeMode::Maintenance { .. }, Health::Dead) => "start it before its maintenance ends".to_owned(),
+        (NodeMode::Draining, _) if left.under_replicated == 0 => {
+            format!("switch it off, and run `dfs-cli nodes remove {name}`")
+        }
+        (NodeMode::Draining, _) => format!("`dfs-cli drain {name}` shows what the drain waits for"),
+        (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
+        (_, Health::Suspect | Health::Unknown) => "it is used again with its next heartbeat".to_owned(),
+        _ if info.unreachable.is_some() => format!("let other nodes reach {} by UDP", info.address.address),
+        _ if info.load.is_some_and(|load| load.disk_hangs) => "check its disk, which does not respond".to_owned(),
+        _ if info.load.is_some_and(|load| load.refuses_chunks) => "make room on its disk, or see its log".to_owned(),
+        _ if info.slow => "check its disk".to_owned(),
+        _ => "nothing to do".to_owned(),
+    }
+}
+
+async fn receipts(client: &Client, filter: ReceiptFilter) -> Result<String, Failure> {
+    let (receipts, now) = (client.receipts(filter, HISTORY_MAX).await?, client.status().await?.cluster_time);
+    let lines =
+        receipts.iter().rev().map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt)));
+    Ok(lines.collect::<Vec<_>>().join("\n"))
+}
+
+fn receipt_text(receipt: &ReceiptRecord) -> String {
+    let (chunk, source) = (receipt.chunk, NodeName::storage(receipt.source));
+    let (target, replaced, reason) = match receipt.change {
+        CopyChange::Missing => return format!("{chunk} was missing on {source}"),
+        CopyChange::Damaged => return format!("{chunk} was damaged on {source}"),
+        CopyChange::Made { target, replaced, reason, .. } => (NodeName::storage(target), replaced, reason),
+    };
+    let old = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
+    let why = match reason {
+        CopyReason::Found => return format!("{chunk} was found on {source} and read back"),
+        CopyReason::NodeDead => format!("{old} was dead"),
+        CopyReason::StoreLost => format!("{old} had lost its disk"),
+        CopyReason::Drain => format!("{old} was draining"),
+        CopyReason::TooFew => "it had too few copies".to_owned(),
+        CopyReason::Misplaced => "its copies shared a failure domain".to_owned(),
+        CopyReason::Rebalance => format!("{target} was emptier"),
+    };
+    format!("{chunk} was copied from {source} to {target} and read back, because {why}")
+}

@@ -1,0 +1,16 @@
+//! Commands for files and directories.
+
+pub mod append;
+pub mod copy;
+pub mod delete;
+pub mod directory;
+pub mod download;
+pub mod list;
+pub mod mount;
+pub mod r#move;
+pub mod replication;
+pub mod stat;
+pub mod umount;
+pub mod undelete;
+pub mod upload;
+pub mod verify;

@@ -1,0 +1,97 @@
+//! `append`: appends a local file or standard input to a file.
+
+use super::upload;
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_interruptible;
+use crate::view::json;
+use crate::view::output::print;
+use crate::view::progress::ProgressDisplay;
+use clap::Args;
+use dfs_client::{ClientError, PipeSource, Source, UploadRequest};
+use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{FileInfo, Replace};
+use dfs_transport::world::World;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli append --file today.log --name logs/2026.log
+  journalctl --since today | dfs-cli append -f - -n logs/journal
+
+Everything is appended in one step, or nothing is. Several commands can append to the same file at the same time: their bytes are not mixed. The file is created if it does not exist.
+
+If the connection to the cluster breaks at the end, the command may fail although everything is appended. Then check the size of the file before you repeat it.
+
+Now and then, an append first joins the small pieces that earlier ones have left, which takes longer.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct AppendArgs {
+    /// File to append; - reads standard input
+    #[arg(short, long, value_name = "PATH")]
+    file: PathBuf,
+    /// Name of the file to append to
+    #[arg(short, long)]
+    name: FileName,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    /// Print errors only
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl AppendArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_interruptible(async |world| {
+            let progress = ProgressDisplay::new("appending to", self.name.as_str(), self.quiet || self.json);
+            let request = UploadRequest {
+                replace: Replace::Append,
+                progress: &progress,
+                ..UploadRequest::new(self.name.clone(), world.wall_clock.now())
+            };
+            let grown = if self.file.as_os_str() == "-" {
+                self.append(&world, PipeSource::new(&world.scope, std::io::stdin()), request).await?
+            } else {
+                let source = upload::open(&world, &self.file).await?;
+                self.append(&world, source, request).await?
+            };
+            progress.finish("appended to");
+            if self.json { print(format_args!("{}\n", json::file(&grown))) } else { Ok(()) }
+        })
+        .map_err(|failure| match failure.exit {
+            Exit::Interrupted => self.with_doubt(failure),
+            _ => failure,
+        })
+    }
+
+    /// Adds advice for a failure after which nobody knows whether the bytes were appended.
+    fn with_doubt(&self, failure: Failure) -> Failure {
+        let advice = "the bytes may have been appended; before you repeat this, check the size of the file";
+        failure.hint(format_args!("{advice} with `dfs-cli stat -n {}`", self.name))
+    }
+
+    async fn append(
+        &self,
+        world: &World,
+        source: impl Source,
+        request: UploadRequest<'_>,
+    ) -> Result<FileInfo, Failure> {
+        let client = self.cluster.client(world)?;
+        let appended = client.upload(source, request).await;
+        client.close().await;
+        appended.map_err(|error| match error {
+            ClientError::Refused(Refusal::NameConflict) => {
+                let why = "it is a directory or a symbolic link, or it is below a file";
+                Failure::new(Exit::AlreadyExists, format_args!("cannot append to {}: {why}", self.name))
+            }
+            error @ ClientError::Unavailable { .. } => self.with_doubt(error.into()),
+            other => other.into(),
+        })
+    }
+}

@@ -1,0 +1,301 @@
+//! `list`: prints files, directories and open (unfinished) uploads. Prints each page as it arrives.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::json;
+use crate::view::moment::{span_ms, utc};
+use crate::view::output::print;
+use crate::view::table::Table;
+use clap::Args;
+use dfs_client::{Client, ClientError};
+use dfs_core::id::FileId;
+use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
+use dfs_core::name::FileName;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{
+    DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, OpenUpload,
+    UploadList,
+};
+use serde_json::Value;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli list
+  dfs-cli list --prefix photos/
+  dfs-cli list --prefix photos/ --delimiter /
+  dfs-cli list --deleted
+  dfs-cli list --json | jq -r '.entries[].name'";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ListArgs {
+    /// List only names that begin with this text
+    #[arg(short, long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// List directories instead of the files below them
+    #[arg(long, value_name = "/", value_parser = ["/"])]
+    delimiter: Option<String>,
+    /// Also list open (unfinished) uploads
+    #[arg(long)]
+    all: bool,
+    /// List the deleted and replaced files that can be restored, instead of existing ones
+    #[arg(long, conflicts_with_all = ["delimiter", "all"])]
+    deleted: bool,
+    /// Maximum number of files and directories, and of open uploads [default: no limit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// How to print a list of rows, as a table or as JSON.
+struct Format<R, const N: usize> {
+    /// Names of two JSON fields: the list of rows, and whether the limit left out any rows.
+    fields: (&'static str, &'static str),
+    json: fn(&R) -> Value,
+    table: fn(&[R]) -> Table<N>,
+    if_none: &'static str,
+}
+
+impl ListArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        if self.prefix.len() > NAME_BYTES_MAX {
+            let message = format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
+            return Err(Failure::new(Exit::Usage, message));
+        }
+        run_with_client(|world| self.cluster.client(world), async |_, client| self.list(client).await)
+    }
+
+    async fn list(&self, client: &Client) -> Result<(), Failure> {
+        if self.deleted {
+            self.list_deleted(client).await?;
+        } else {
+            self.list_existing(client).await?;
+        }
+        if self.json { print("}\n") } else { Ok(()) }
+    }
+
+    async fn list_deleted(&self, client: &Client) -> Result<(), Failure> {
+        let files = async |after: Option<&Vec<u8>>, limit| {
+            let (prefix, after) = (self.prefix.clone(), after.cloned());
+            let request = ListDeleted { prefix, whole_name: false, after, limit };
+            let DeletedPage { files, next } = client.list_deleted_page(&request).await?;
+            Ok((files, next))
+        };
+        let format = Format {
+            fields: ("deleted_files", "more"),
+            json: json::deleted_file,
+            table: deleted_table,
+            if_none: "no deleted files",
+        };
+        self.print_pages(&format, files, if self.json { "{" } else { "" }).await
+    }
+
+    async fn list_existing(&self, client: &Client) -> Result<(), Failure> {
+        let prefix = || self.prefix.clone();
+        let entries = async |after: Option<&String>, limit| {
+            let after = after.cloned();
+            let EntryPage { mut entries, more } = match self.delimiter {
+                Some(_) => client.list_level_page(&ListLevel { prefix: prefix(), after, limit }).await?,
+                None => client.list_page(&ListFiles { prefix: prefix(), after, limit }).await?,
+            };
+            let next = entries.last().filter(|_| more).map(ListEntry::text);
+            if self.delimiter.is_none() {
+                // The files in the other directories show that these exist.
+                entries.retain(|entry| !matches!(entry, ListEntry::Directory(info) if info.entries > 0));
+            }
+            Ok((entries, next))
+        };
+        let format = Format { fields: ("entries", "more"), json: json::entry, table: entry_table, if_none: "no files" };
+        self.print_pages(&format, entries, if self.json { "{" } else { "" }).await?;
+        if self.all {
+            let uploads = async |after: Option<&(FileName, FileId)>, limit| {
+                let request = ListUploads { prefix: prefix(), after: after.cloned(), limit };
+                let UploadList { uploads, more } = client.list_uploads_page(&request).await?;
+                let next = uploads.last().filter(|_| more).map(|upload| (upload.name.clone(), upload.file));
+                Ok((uploads, next))
+            };
+            let format = Format {
+                fields: ("open_uploads", "more_open_uploads"),
+                json: json::open_upload,
+                table: upload_table,
+                if_none: "no open uploads",
+            };
+            self.print_pages(&format, uploads, if self.json { ",\n" } else { "\n" }).await?;
+        }
+        Ok(())
+    }
+
+    /// Prints all pages as a table, or as two fields of a JSON object. `fetch` returns the rows of the page after a
+    /// position, and the position at its end if there are more. Prints nothing until there are rows to print.
+    async fn print_pages<R, P: PartialEq, const N: usize>(
+        &self,
+        format: &Format<R, N>,
+        mut fetch: impl AsyncFnMut(Option<&P>, u32) -> Result<(Vec<R>, Option<P>), ClientError>,
+        opening: &str,
+    ) -> Result<(), Failure> {
+        let (rows_field, more_field) = format.fields;
+        let mut left = self.limit.unwrap_or(u64::MAX);
+        let (mut position, mut is_first) = (None, true);
+        let more = loop {
+            let limit = u32::try_from(left.min(LIST_PAGE_MAX as u64)).unwrap_or(u32::MAX);
+            let (page, next) = fetch(position.as_ref(), limit).await?;
+            left = left.saturating_sub(page.len() as u64);
+            // A page that ends where it begins would cause an endless loop.
+            let more = next.is_some() && next != position;
+            let is_last = left == 0 || !more;
+            if !page.is_empty() || is_first && is_last {
+                let rows = || page.iter().map(|row| (format.json)(row).to_string()).collect::<Vec<_>>().join(",\n");
+                print(match (is_first, self.json) {
+                    (true, true) => format!("{opening}\"{rows_field}\":[\n{}", rows()),
+                    (true, false) if page.is_empty() => format!("{opening}{}\n", format.if_none),
+                    (true, false) => format!("{opening}{}", (format.table)(&page)),
+                    (false, true) => format!(",\n{}", rows()),
+                    (false, false) => (format.table)(&page).without_heading().to_string(),
+                })?;
+                is_first = false;
+            }
+            if is_last {
+                break more;
+            }
+            position = next;
+        };
+        if self.json { print(format_args!("\n],\"{more_field}\":{more}")) } else { Ok(()) }
+    }
+}
+
+fn entry_table(entries: &[ListEntry]) -> Table<6> {
+    let mut table = Table::new([">ID", ">SIZE", ">CHUNKS", ">COPIES", "MODIFIED (UTC)", "NAME"]);
+    for entry in entries {
+        match entry {
+            ListEntry::Directory(_) => table.row([&"-", &"-", &"-", &"-", &"-", &entry.text()]),
+            ListEntry::File(file) => table.row([
+                &file.file,
+                &ByteCount(file.size),
+                &json::chunks(file).map_or("-".to_owned(), |chunks| chunks.to_string()),
+                &file.replication,
+                &utc(file.attributes.modified),
+                &file.name,
+            ]),
+        }
+    }
+    table
+}
+
+fn deleted_table(files: &[DeletedFile]) -> Table<5> {
+    let mut table = Table::new([">ID", ">SIZE", "WHAT HAPPENED", "RESTORABLE FOR", "NAME"]);
+    for DeletedFile { info, reason, removed_ms, left_ms } in files {
+        let happened = format!("{reason} {} ago", span_ms(*removed_ms));
+        table.row([&info.file, &ByteCount(info.size), &happened, &span_ms(*left_ms), &info.name]);
+    }
+    table
+}
+
+fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
+    let mut table = Table::new([">ID", ">SIZE", ">UPLOADED CHUNKS", ">IDLE", "OPEN UPLOAD"]);
+    for upload in uploads {
+        let (size, chunks) = match upload.size_hint {
+            Some(size) => {
+                let all = upload.chunk_size.chunk_count(size);
+                (ByteCount(size).to_string(), format!("{} of {all}", upload.chunks))
+            }
+            None => ("unknown".to_owned(), upload.chunks.to_string()),
+        };
+        table.row([&upload.file, &size, &chunks, &span_ms(upload.idle_ms), &upload.name]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+    use dfs_core::time::WallTime;
+    use dfs_core::unit::ChunkSize;
+    use dfs_core::wire::metadata::{DirectoryInfo, FileInfo, RemovalReason};
+    use serde_json::json;
+
+    #[test]
+    fn files_and_directories_are_listed_with_their_names_last() {
+        let file = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
+            file: FileId(7),
+            name: FileName::new("photos/cat.jpg").unwrap(),
+            size: (4 << 20) + 1,
+            chunk_size: ChunkSize::default(),
+            replication: 3,
+            attributes: WallTime(1_795_336_565_000).into(),
+            extents: 0,
+        };
+        let name = FileName::new("photos/2026").unwrap();
+        let directory = DirectoryInfo { extended: Default::default(), name, entries: 3, attributes: None };
+        let entries = [ListEntry::Directory(directory), ListEntry::File(file)];
+        assert_eq!(
+            entry_table(&entries).to_string(),
+            "ID     SIZE  CHUNKS  COPIES  MODIFIED (UTC)       NAME\n \
+              -        -       -       -  -                    photos/2026/\n \
+              7  4.0 MiB       2       3  2026-11-22 08:36:05  photos/cat.jpg\n"
+        );
+        let json = entries.each_ref().map(json::entry);
+        assert_eq!(json[0], json!({ "type": "directory", "name": "photos/2026/", "entries": 3 }));
+        assert_eq!((&json[1]["type"], &json[1]["modified"]), (&"file".into(), &"2026-11-22T08:36:05Z".into()));
+        assert_documented("list", &[json!({ "entries": json, "more": false })]);
+    }
+
+    #[test]
+    fn a_deleted_file_shows_for_how_long_it_can_be_restored() {
+        let info = FileInfo {
+            extended: Default::default(),
+            lineage: Default::default(),
+            stored_bytes: 0,
+            file: FileId(7),
+            name: FileName::new("photos/cat.jpg").unwrap(),
+            size: 2048,
+            chunk_size: ChunkSize::default(),
+            replication: 3,
+            attributes: WallTime(0).into(),
+            extents: 0,
+        };
+        let deleted = |reason| DeletedFile { info: info.clone(), reason, removed_ms: 250_000, left_ms: 3_600_000 };
+        let files = [deleted(RemovalReason::Deleted), deleted(RemovalReason::Replaced)];
+        assert_eq!(
+            deleted_table(&files).to_string(),
+            "ID   SIZE  WHAT HAPPENED            RESTORABLE FOR  NAME\n \
+              7  2 KiB  deleted 4 min 10 s ago   1 h 0 min       photos/cat.jpg\n \
+              7  2 KiB  replaced 4 min 10 s ago  1 h 0 min       photos/cat.jpg\n"
+        );
+        let json = files.each_ref().map(json::deleted_file);
+        assert_eq!((&json[0]["reason"], &json[1]["reason"]), (&"deleted".into(), &"replaced".into()));
+        assert_documented("list --deleted", &[json!({ "deleted_files": json, "more": false })]);
+    }
+
+    #[test]
+    fn an_open_upload_shows_how_far_it_is_and_since_when_nothing_happens() {
+        let sized = OpenUpload {
+            file: FileId(9),
+            name: FileName::new("a").unwrap(),
+            chunk_size: ChunkSize::default(),
+            chunks: 3,
+            size_hint: Some(40 << 20),
+            idle_ms: 250_000,
+        };
+        let unsized_ = OpenUpload { size_hint: None, ..sized.clone() };
+        assert_eq!(
+            upload_table(&[sized, unsized_.clone()]).to_string(),
+            "ID     SIZE  UPLOADED CHUNKS        IDLE  OPEN UPLOAD\n \
+              9   40 MiB          3 of 10  4 min 10 s  a\n \
+              9  unknown                3  4 min 10 s  a\n"
+        );
+        let uploads = [json::open_upload(&unsized_)];
+        assert!(uploads[0]["size_bytes"].is_null());
+        let json = json!({ "entries": [], "more": false, "open_uploads": uploads, "more_open_uploads": false });
+        assert_documented("list --all", &[json]);
+    }
+}

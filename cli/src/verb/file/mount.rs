@@ -1,0 +1,194 @@
+//! `dfs-cli mount`: mounts the cluster as a directory.
+
+pub mod fstab;
+
+use super::umount::waiting_for;
+use crate::command::connect::{self, ClusterArgs};
+use crate::command::exit::Exit;
+use crate::command::failure::{Failure, plain};
+use crate::command::interrupt::Interrupt;
+use crate::command::runtime;
+use crate::lab::launcher::Layout;
+use crate::view::logging::Repeats;
+use crate::view::moment;
+use crate::view::output::{self, note};
+use clap::Args;
+use dfs_client::{ClientSettings, FileName, World};
+use dfs_mount::{Mount, MountError, MountSettings};
+use rustix::process::{Resource, Rlimit};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tracing_subscriber::prelude::*;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli mount /mnt/dfs                    # until Ctrl-C
+  dfs-cli mount /mnt/dfs -d                 # until `dfs-cli umount /mnt/dfs`
+  dfs-cli mount photos --prefix photos --read-only
+
+Changes are durable, and other clients see them, when the program has closed the file or called fsync. Locks work only within one mount.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct MountArgs {
+    /// Local directory on which to mount the cluster
+    directory: PathBuf,
+    /// Run in the background
+    #[arg(short, long)]
+    detach: bool,
+    /// Refuse all changes
+    #[arg(long)]
+    read_only: bool,
+    /// Mount only this directory of the cluster
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| FileName::new(text.trim_end_matches('/')))]
+    prefix: Option<FileName>,
+    /// Let other users use the mount, as far as permissions allow
+    #[arg(long)]
+    allow_other: bool,
+    /// Refuse locks, because programs would expect them to exclude other machines
+    #[arg(long)]
+    refuse_locks: bool,
+    /// Let lock files (O_EXCL) exclude other machines. Creating files takes longer
+    #[arg(long)]
+    lock_files: bool,
+    /// Do not start programs from the mount
+    #[arg(long)]
+    noexec: bool,
+    /// Where to keep written bytes that do not fit in memory
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    temp_dir: PathBuf,
+    /// Log file of a mount in the background [default: ~/.local/state/dfs/mount.log]
+    #[arg(long, value_name = "FILE", requires = "detach")]
+    log: Option<PathBuf>,
+    /// Cluster directory or cluster file [default: $DFS_CLUSTER, or the local cluster]
+    #[arg(long, value_name = "DIR|FILE")]
+    cluster: Option<PathBuf>,
+    /// How long programs wait for the cluster before they get an I/O error
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = moment::parse_span)]
+    timeout: Duration,
+    /// This is the process in the background. It prints a line when the mount is ready
+    #[arg(long, hide = true)]
+    detached: bool,
+}
+
+impl MountArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        if self.detach && !self.detached {
+            return start_in_background();
+        }
+        runtime::avoid_huge_pages();
+        // Each open file may need a temporary one.
+        let limit = rustix::process::getrlimit(Resource::Nofile);
+        let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        let log = tracing_subscriber::fmt().with_env_filter("dfs_mount=info").with_ansi(false).with_writer(io::stderr);
+        let _ = log.finish().with(Repeats::default()).try_init();
+        runtime::run(async |world| self.serve(&world).await)
+    }
+
+    async fn serve(&self, world: &World) -> Result<(), Failure> {
+        let (timeout, mut interrupt) = (self.timeout, Interrupt::listen()?);
+        let cluster = absolute(&ClusterArgs { cluster: self.cluster.clone(), timeout: None }.path()?)?;
+        let patient = ClientSettings {
+            operation_timeout: timeout,
+            too_few_nodes_timeout: timeout,
+            repair_timeout: timeout,
+            read_timeout: timeout,
+            ..ClientSettings::default()
+        };
+        let client = connect::open(world, &cluster, patient)?;
+        let log = self.detached.then(|| self.open_log()).transpose()?;
+        let settings = MountSettings {
+            source: cluster.display().to_string(),
+            prefix: self.prefix.clone(),
+            is_read_only: self.read_only,
+            allows_others: self.allow_other,
+            refuses_locks: self.refuse_locks,
+            has_lock_files: self.lock_files,
+            refuses_programs: self.noexec,
+            temporary_directory: absolute(&self.temp_dir)?,
+            timeout,
+        };
+        let mut mount = tokio::select! {
+            mount = Mount::start(world, client.clone(), &self.directory, settings) => mount.map_err(|error| self.explain(error))?,
+            () = interrupt.received() => return Err(Failure::interrupted()),
+        };
+        match log {
+            Some(log) => {
+                let _ = (rustix::process::setsid(), std::env::set_current_dir("/"), rustix::stdio::dup2_stderr(log));
+                let _ = output::print("mounted\n");
+            }
+            None => note(format_args!("mounted on {}; Ctrl-C unmounts", self.directory.display())),
+        }
+        tokio::select! {
+            () = mount.unmounted() => {}
+            () = interrupt.received() => {}
+        }
+        waiting_for(&mount.status()).inspect(|waiting| note(format_args!("{waiting}; Ctrl-C gives up")));
+        tokio::select! {
+            stopped = mount.stop() => stopped.map_err(|error| self.explain(error))?,
+            () = interrupt.received() => return Err(Failure::interrupted()),
+        }
+        client.close().await;
+        Ok(())
+    }
+
+    fn open_log(&self) -> Result<File, Failure> {
+        // At boot, there is no home directory.
+        let usual = || {
+            Layout::default_directory()
+                .map_or("/var/log/dfs-mount.log".into(), |state| state.with_file_name("mount.log"))
+        };
+        let path = self.log.clone().unwrap_or_else(usual);
+        let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let file = directory.and_then(|()| File::options().append(true).create(true).mode(0o600).open(&path));
+        file.map_err(|cause| Failure::local_file("write", &path, &cause).hint("choose another file with --log"))
+    }
+
+    fn explain(&self, error: MountError) -> Failure {
+        const OTHER_DIRECTORY: &str = "choose another directory with --temp-dir";
+        match error {
+            MountError::Client(error) => error.into(),
+            MountError::NoPrefix(ref name) => {
+                Failure::new(Exit::NotFound, &error).hint(format_args!("create it: dfs-cli mkdir --name {name}"))
+            }
+            MountError::MountPoint(cause) => Failure::local_file("mount on", &self.directory, &cause),
+            MountError::AlreadyMounted => Failure::new(Exit::AlreadyExists, error)
+                .hint(format_args!("unmount it first: dfs-cli umount {}", self.directory.display())),
+            MountError::TemporaryDirectory(cause) => {
+                Failure::local_file("write to", &self.temp_dir, &cause).hint(OTHER_DIRECTORY)
+            }
+            MountError::HidesTemporaryDirectory => Failure::new(Exit::Usage, error).hint(OTHER_DIRECTORY),
+            MountError::Kernel(cause) => Failure::new(Exit::Refused, format_args!("cannot mount: {}", plain(&cause)))
+                .hint("mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)"),
+            MountError::NotStored { .. } => Failure::new(Exit::Unavailable, error),
+        }
+    }
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Failure> {
+    std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))
+}
+
+/// Runs the same command in another process, and waits until it has mounted the cluster or printed an error.
+fn start_in_background() -> Result<(), Failure> {
+    let start = || -> io::Result<Option<i32>> {
+        let arguments = fstab::arguments().map_err(io::Error::other)?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg0("dfs-cli").args(["mount", "--detached"]).args(&arguments[2..]);
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+        let is_ready = child.stdout.take().is_some_and(|mut output| output.read_exact(&mut [0]).is_ok());
+        Ok(if is_ready { Some(0) } else { child.wait()?.code() })
+    };
+    let code = start()
+        .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot start a process: {}", plain(&cause))))?;
+    match Exit::ALL.iter().find(|(exit, _)| Some(exit.number().into()) == code) {
+        Some((Exit::Done, _)) => Ok(()),
+        Some((exit, _)) => Err(Failure::new(*exit, "")),
+        None => Err(Failure::new(Exit::Failure, "the process of the mount was killed")),
+    }
+}

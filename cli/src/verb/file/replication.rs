@@ -1,0 +1,97 @@
+//! `replication`: shows or changes the number of copies of a file or directory.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, print};
+use crate::view::table::count;
+use clap::Args;
+use dfs_client::{Client, FileName};
+use dfs_core::limit::REPLICATION_MAX;
+use std::cell::Cell;
+
+/// Number of files between two lines of progress.
+const PROGRESS_FILES: u64 = 10_000;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli replication --name photos
+  dfs-cli replication --name photos --copies 4
+  dfs-cli replication --name photos --inherit
+
+For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number; files that are moved or copied keep theirs.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ReplicationArgs {
+    /// Name of the file or directory
+    #[arg(short, long, value_parser = |name: &str| FileName::new(name.trim_end_matches('/')))]
+    name: FileName,
+    /// New number of copies
+    #[arg(long, value_name = "N", group = "change", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
+    copies: Option<u8>,
+    /// Use the number of the directory above, or of the cluster
+    #[arg(long, group = "change")]
+    inherit: bool,
+    /// Do not change the files that are in the directory already
+    #[arg(long, requires = "change")]
+    new_only: bool,
+    /// Accept more copies than there are zones
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl ReplicationArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| {
+                if self.copies.is_none() && !self.inherit {
+                    return print(format_args!("{}\n", client.replication(self.name.clone()).await?.copies));
+                }
+                if let Some(copies) = self.copies.filter(|_| !self.force) {
+                    check_zones(client, copies.into()).await?;
+                }
+                let set = client.set_replication(self.name.clone(), self.copies).await?;
+                let copies = count(set.copies.into(), "copy", "copies");
+                if !set.is_directory {
+                    note(format_args!("{} gets {copies}", self.name));
+                    return Ok(());
+                }
+                note(format_args!("new files below {} get {copies}", self.name));
+                if self.new_only { Ok(()) } else { change_files(client, &self.name).await }
+            },
+        )
+    }
+}
+
+async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failure> {
+    let files = Cell::new(0_u64);
+    let done = || {
+        files.set(files.get() + 1);
+        if files.get().is_multiple_of(PROGRESS_FILES) {
+            note(format_args!("{} files so far", files.get()));
+        }
+    };
+    let changed = client.inherit_replication(directory, done).await;
+    changed.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
+    note(format_args!(
+        "applied to {}; `dfs-cli status` shows the progress of their copies",
+        count(files.get(), "file", "files")
+    ));
+    Ok(())
+}
+
+/// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.
+pub async fn check_zones(client: &Client, copies: u64) -> Result<(), Failure> {
+    let status = client.status().await?;
+    let zones = status.domains[0] as u64;
+    if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, format_args!("{copies} copies cannot be in different zones: there are {zones}"))
+        .hint("add a zone, or use --force; the failure of one zone then takes several copies of a chunk"))
+}

@@ -1,0 +1,88 @@
+//! `dfs-cli umount`: unmounts a cluster when everything is stored.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime;
+use crate::lab::launcher::Process;
+use crate::view::output::note;
+use clap::Args;
+use dfs_mount::{MountPoint, MountStatus};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli umount /mnt/dfs
+
+Waits until programs have closed the files that they have changed. Also removes a mount whose process has died.";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long to wait for programs to leave the mount.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the process of the mount to end.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct UmountArgs {
+    /// Directory on which the cluster is mounted
+    directory: PathBuf,
+}
+
+impl UmountArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let shown = self.directory.display();
+        let missing = || Failure::new(Exit::NotFound, format_args!("no cluster is mounted on {shown}"));
+        let mount = MountPoint::find(&self.directory).ok_or_else(missing)?;
+        let failed = |cause: std::io::Error| match cause.kind() {
+            ErrorKind::ResourceBusy => Failure::new(Exit::Refused, format_args!("programs still use {shown}"))
+                .hint(format_args!("end them, or leave the directory; `fuser -vm {shown}` lists them")),
+            _ => Failure::local_file("unmount", &self.directory, &cause),
+        };
+        runtime::run_interruptible(async |_| {
+            let mut said = String::new();
+            let process = loop {
+                let status = match mount.status() {
+                    Ok(Some(status)) => status,
+                    Ok(None) => return mount.unmount(true).map_err(failed),
+                    // Root cannot look into the mount of another user, but can unmount it.
+                    Err(_) => break None,
+                };
+                let Some(waiting) = waiting_for(&status) else { break Process::with_pid(status.process) };
+                if waiting != said {
+                    note(&waiting);
+                    said = waiting;
+                }
+                sleep(10 * POLL_INTERVAL).await;
+            };
+            // A program that has just closed its file may need a moment to end.
+            let (mut unmounted, end) = (mount.unmount(false), Instant::now() + BUSY_TIMEOUT);
+            while unmounted.is_err() && Instant::now() < end {
+                sleep(10 * POLL_INTERVAL).await;
+                unmounted = mount.unmount(false);
+            }
+            unmounted.map_err(failed)?;
+            let ended = async {
+                while process.as_ref().is_some_and(Process::is_running) {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            if timeout(END_TIMEOUT, ended).await.is_err() {
+                note("unmounted; its process still runs, for example for a bind mount");
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Says which files are not stored yet, if any.
+pub fn waiting_for(status: &MountStatus) -> Option<String> {
+    let first = &status.first_unstored;
+    match status.unstored_files {
+        0 => None,
+        1 => Some(format!("waiting until {first} is stored")),
+        files => Some(format!("waiting until {first} and {} more are stored", files - 1)),
+    }
+}

@@ -1,0 +1,363 @@
+//! `upload`: uploads a file, standard input or a directory.
+
+mod tree;
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime;
+use crate::local::local_file::{Links, to_read};
+use crate::view::output::{JsonLines, note};
+use crate::view::progress::ProgressDisplay;
+use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
+use clap::Args;
+use dfs_client::client::{PARALLEL_DEFAULT, PARALLEL_MAX};
+use dfs_client::{Client, ClientError, FileSource, PipeSource, Resume, Source, UploadRequest};
+use dfs_core::limit::REPLICATION_MAX;
+use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
+use dfs_core::unit::{ByteCount, ChunkSize};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, Replace};
+use dfs_transport::world::World;
+use std::path::{Path, PathBuf};
+use tree::TreeUpload;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli upload --file photo.jpg
+  dfs-cli upload -f photo.jpg -n photos/2026/cat.jpg --overwrite
+  dfs-cli upload -r photos --name backup/photos
+  tar c /etc | dfs-cli upload -f - -n backups/etc.tar
+
+The file appears once it is durable, and not before. To resume an interrupted upload, run the same command again. With -r, files that are already stored are skipped; if some files fail, the others are still uploaded.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct UploadArgs {
+    /// File to upload; - reads standard input
+    #[arg(short, long, value_name = "PATH", required_unless_present = "recursive")]
+    file: Option<PathBuf>,
+    /// Directory to upload with everything below it, except special files and unfinished downloads
+    #[arg(short, long, value_name = "DIR", conflicts_with = "file")]
+    recursive: Option<PathBuf>,
+    /// Name for the file in the cluster, or for the directory with -r [default: the local base name]
+    #[arg(short, long)]
+    name: Option<FileName>,
+    /// With -r, upload what symbolic links point to, instead of the links
+    #[arg(long, requires = "recursive")]
+    follow: bool,
+    /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
+    replication: Option<u8>,
+    /// Size of a chunk: a multiple of 64KiB, at most 64MiB
+    #[arg(long, value_name = "SIZE", default_value = "4MiB", value_parser = chunk_size)]
+    chunk_size: ChunkSize,
+    /// Number of chunks to upload in parallel
+    #[arg(long, value_name = "N", default_value_t = PARALLEL_DEFAULT as u16,
+          value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
+    parallel: u16,
+    /// Resume or skip files even if their modification time has changed, by comparing their contents
+    #[arg(long)]
+    checksum: bool,
+    /// Start over and ignore any partial upload
+    #[arg(long, conflicts_with = "checksum")]
+    no_resume: bool,
+    /// Replace an existing file; readers see the old version until the upload is complete
+    #[arg(long)]
+    overwrite: bool,
+    /// With --overwrite, replace the file even if standard input is empty
+    #[arg(long, requires = "overwrite")]
+    allow_empty: bool,
+    /// Print one line of JSON per file (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    /// Print errors only
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn chunk_size(text: &str) -> Result<ChunkSize, String> {
+    let bytes: ByteCount = text.parse().map_err(|error: dfs_core::unit::InvalidByteCount| error.to_string())?;
+    ChunkSize::try_from(bytes.0).map_err(|error| error.to_string())
+}
+
+impl UploadArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let name = self.target_name()?;
+        let outcome = runtime::run_interruptible(async |world| self.upload(&world, name).await);
+        outcome.map_err(|failure| match failure.exit {
+            Exit::Interrupted if !self.is_piped() => failure.hint(self.retry_hint()),
+            _ => failure,
+        })
+    }
+
+    fn retry_hint(&self) -> &'static str {
+        match (self.no_resume, &self.recursive) {
+            (false, _) => "run the same command again to resume",
+            (true, Some(_)) => "run the same command again; complete files are skipped",
+            (true, None) => "run the same command again to start over",
+        }
+    }
+
+    fn resume(&self) -> Resume {
+        match (self.no_resume, self.checksum) {
+            (true, _) => Resume::Never,
+            (false, true) => Resume::AnyTime,
+            (false, false) => Resume::SameTime,
+        }
+    }
+
+    /// Returns the name for the upload in the cluster: from `--name`, else the last component of the local path.
+    fn target_name(&self) -> Result<FileName, Failure> {
+        if let Some(name) = &self.name {
+            return Ok(name.clone());
+        }
+        if self.is_piped() {
+            return Err(Failure::new(Exit::Usage, "standard input has no name").hint("add --name"));
+        }
+        match &self.recursive {
+            // `photos/` and `photos/.` both become `photos`.
+            Some(root) => base_name(&root.components().collect::<PathBuf>()),
+            None => base_name(self.path()),
+        }
+    }
+
+    /// Returns the path from `--file`. Only called without `--recursive`.
+    fn path(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new("-"))
+    }
+
+    fn is_piped(&self) -> bool {
+        self.recursive.is_none() && self.path().as_os_str() == "-"
+    }
+
+    async fn upload(&self, world: &World, name: FileName) -> Result<(), Failure> {
+        let request = UploadRequest {
+            replication: self.replication,
+            chunk_size: self.chunk_size,
+            parallel: usize::from(self.parallel),
+            replace: if self.overwrite { Replace::Any } else { Replace::Never },
+            resume: if self.is_piped() { Resume::Never } else { self.resume() },
+            ..UploadRequest::new(name.clone(), world.wall_clock.now())
+        };
+        if let Some(root) = &self.recursive {
+            let client = self.cluster.client(world)?;
+            let (json, quiet, retry_hint) = (self.json, self.quiet, self.retry_hint());
+            let links = if self.follow { Links::Followed } else { Links::Refused };
+            let upload = TreeUpload { world, client: &client, request, links, json, quiet, retry_hint };
+            let outcome = upload.run(root).await;
+            client.close().await;
+            return outcome;
+        }
+        let progress = ProgressDisplay::new("uploading", name.as_str(), self.quiet || self.json);
+        let uploaded = self.upload_one(world, request, &progress).await;
+        if uploaded.is_ok() {
+            progress.finish("uploaded");
+        }
+        let (id, bytes) = uploaded.as_ref().map_or((None, None), |file| (Some(file.file), Some(file.size)));
+        let resumed_bytes = progress.resumed_bytes();
+        let result = uploaded.map(|_| Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes });
+        let mut lines = JsonLines::default();
+        if self.json {
+            let path = (!self.is_piped()).then_some(self.path());
+            lines.print(&FileResult { name: Some(&name), path, id, bytes, result: &result }.json());
+        }
+        lines.conclude(result.map(drop))
+    }
+
+    /// Uploads one local file, or standard input.
+    async fn upload_one(
+        &self,
+        world: &World,
+        request: UploadRequest<'_>,
+        progress: &ProgressDisplay,
+    ) -> Result<FileInfo, Failure> {
+        let name = request.name.clone();
+        if self.is_piped() {
+            let client = self.cluster.client(world)?;
+            let mut source = PipeSource::new(&world.scope, std::io::stdin());
+            if self.overwrite && !self.allow_empty && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
+                let message = format!("standard input is empty; {name} is not replaced");
+                return Err(Failure::new(Exit::LocalFile, message).hint(
+                    "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
+                     --allow-empty",
+                ));
+            }
+            let uploaded = client.upload(source, UploadRequest { progress, ..request }).await;
+            client.close().await;
+            return uploaded.map_err(|error| explain(error, &name));
+        }
+        // A missing file is reported before the client connects.
+        let source = open(world, self.path()).await?;
+        let client = self.cluster.client(world)?;
+        let size = source.size();
+        let request = with_attributes(&source, request);
+        let uploaded = client.upload(source, UploadRequest { progress, ..request.clone() }).await;
+        let outcome = match uploaded {
+            Err(error @ ClientError::NameExists { .. }) => {
+                // An earlier run may have succeeded although its last response was lost.
+                let local = LocalFile { request: &request, size, path: self.path(), links: Links::Followed };
+                let same = find_same(world, &client, &local).await;
+                let failure = explain(error, &name);
+                Err(match same {
+                    Ok(Some(file)) => {
+                        let what = if self.checksum { "bytes" } else { "size and modification time" };
+                        failure.hint(format_args!("it is already uploaded: file {} has the same {what}", file.file))
+                    }
+                    _ => failure,
+                })
+            }
+            uploaded => uploaded.map_err(|error| explain(error, &name)),
+        };
+        client.close().await;
+        outcome.inspect(|file| self.note_growth(file))
+    }
+
+    /// Says so if the local file has grown since it was opened.
+    fn note_growth(&self, file: &FileInfo) {
+        let has_grown = || self.path().metadata().is_ok_and(|now| now.is_file() && now.len() > file.size);
+        if !self.quiet && !self.json && has_grown() {
+            let (path, size) = (self.path().display(), ByteCount(file.size));
+            note(format_args!("{path} has grown in the meantime; its first {size} are stored"));
+        }
+    }
+}
+
+fn input_failure(cause: &std::io::Error) -> Failure {
+    Failure::new(Exit::LocalFile, format_args!("cannot read standard input: {cause}"))
+}
+
+/// A local file, and the request to upload it.
+struct LocalFile<'a> {
+    request: &'a UploadRequest<'a>,
+    /// The size in bytes, or `None` if the file states none.
+    size: Option<u64>,
+    path: &'a Path,
+    links: Links,
+}
+
+/// Returns the file that already has the requested name in the cluster, if it is the same as the local file. Compares
+/// the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the modification time.
+async fn find_same(world: &World, client: &Client, local: &LocalFile<'_>) -> Result<Option<FileInfo>, Failure> {
+    let LocalFile { request, size, path, links } = *local;
+    let Some(size) = size else { return Ok(None) };
+    let file = match client.stat(FileTarget::Name(request.name.clone())).await {
+        Ok(file) => file,
+        Err(ClientError::NotFound { .. }) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let (stored, wanted) = (file.attributes.mode, request.attributes.mode);
+    let is_stored_differently = stored.is_some() && stored != wanted
+        || file.chunk_size != request.chunk_size
+        || request.replication.is_some_and(|replication| replication != file.replication);
+    if file.size != size || file.attributes.is_link || request.replace != Replace::Never && is_stored_differently {
+        return Ok(None);
+    }
+    let is_same = if request.resume == Resume::AnyTime {
+        let owned = path.to_owned();
+        let opened = world.scope.blocking(move || to_read(links).open(owned)).await.map_err(|_| stopped())?;
+        let copy = opened.map_err(|cause| Failure::local_file("read", path, &cause))?;
+        client.verified_prefix(&file, copy).await? == size
+    } else {
+        file.attributes.modified == request.attributes.modified
+    };
+    Ok(is_same.then_some(file))
+}
+
+fn stopped() -> Failure {
+    Failure::new(Exit::Failure, "the upload was stopped")
+}
+
+fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> UploadRequest<'a> {
+    UploadRequest { attributes: source.attributes().unwrap_or(request.attributes), ..request }
+}
+
+/// Converts the error of an upload into a message that contains the file's name in the cluster.
+pub fn explain(error: ClientError, name: &FileName) -> Failure {
+    match error {
+        ClientError::Refused(Refusal::NameConflict) => {
+            let message = format!("cannot create {name}: it is a directory, or it is below a file");
+            Failure::new(Exit::AlreadyExists, message).hint("choose another name")
+        }
+        other => other.into(),
+    }
+}
+
+/// Opens a local file for an upload. Fails if the path is not a regular file.
+pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
+    match path.metadata() {
+        Err(cause) => Err(Failure::local_file("read", path, &cause)),
+        Ok(metadata) if metadata.is_dir() => {
+            Err(Failure::new(Exit::LocalFile, format_args!("{} is a directory", path.display()))
+                .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli upload -f - -n NAME"))
+        }
+        Ok(metadata) if !metadata.is_file() => {
+            Err(Failure::new(Exit::LocalFile, format_args!("{} is not a regular file", path.display()))
+                .hint("pipe its contents into dfs-cli upload -f - -n NAME"))
+        }
+        Ok(_) => {
+            let opened = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
+            opened.map_err(|cause| Failure::local_file("read", path, &cause))
+        }
+    }
+}
+
+/// Returns the last component of a local path. Fails if that is not a valid name in the cluster.
+pub fn base_name(path: &Path) -> Result<FileName, Failure> {
+    let unusable = |why: &str| {
+        Failure::new(Exit::Usage, format_args!("cannot use the local name of {}: {why}", path.display()))
+            .hint("choose another name with --name")
+    };
+    let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;
+    let base = base.to_str().ok_or_else(|| unusable("a name must be valid UTF-8"))?;
+    FileName::new(base).map_err(|error| unusable(&error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+
+    #[test]
+    fn a_file_is_stored_under_its_base_name() {
+        assert_eq!(base_name(Path::new("/a/b c.txt")).unwrap().as_str(), "b c.txt");
+        for path in [OsStr::new("/"), OsStr::new(".."), OsStr::from_bytes(b"a/\xff"), OsStr::new("a/b\nc")] {
+            let failure = base_name(Path::new(path)).unwrap_err();
+            assert_eq!(failure.exit, Exit::Usage);
+            assert!(failure.hint.unwrap().contains("--name"));
+        }
+    }
+
+    /// A command line with only the options of `upload`.
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: UploadArgs,
+    }
+
+    #[test]
+    fn the_advice_after_an_interruption_is_true_with_every_flag() {
+        let advice = |flags: &[&str]| {
+            let line = <Line as clap::Parser>::try_parse_from([&["upload"], flags].concat()).unwrap();
+            line.arguments.retry_hint()
+        };
+        for flags in [&["-f", "a"][..], &["-f", "a", "--checksum"], &["-r", "a"], &["-r", "a", "--overwrite"]] {
+            assert!(advice(flags).ends_with("to resume"), "{flags:?}");
+        }
+        assert!(advice(&["-f", "a", "--no-resume"]).ends_with("to start over"));
+        assert!(advice(&["-r", "a", "--no-resume"]).ends_with("complete files are skipped"));
+    }
+
+    #[tokio::test]
+    async fn what_is_not_a_file_is_refused_with_another_way() {
+        let world = World::production("test");
+        let directory = tempfile::tempdir().unwrap();
+        let refused = async |path: &Path| open(&world, path).await.unwrap_err();
+        assert_eq!(refused(&directory.path().join("none")).await.exit, Exit::LocalFile);
+        assert!(refused(directory.path()).await.hint.unwrap().contains("tar"));
+        assert!(refused(Path::new("/dev/null")).await.hint.unwrap().contains("-f -"));
+    }
+}

@@ -1,0 +1,270 @@
+//! `verify`: lets storage nodes check every copy of files, and reports what they find.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::json::merged;
+use crate::view::moment::span;
+use crate::view::output::show;
+use crate::view::progress::ProgressDisplay;
+use crate::view::table::{Table, count};
+use clap::Args;
+use dfs_client::{AffectedFile, Client, CopyCounts, Progress, Verification, VerificationReport};
+use dfs_core::id::{NodeId, NodeName};
+use dfs_core::name::FileName;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::FileTarget;
+use serde_json::{Value, json};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli verify --name photos/2026/cat.jpg
+  dfs-cli verify --prefix photos/
+  dfs-cli verify --all --json | jq '.affected_files[].name'
+
+Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. Ctrl-C ends the command with the results so far. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
+
+/// Maximum number of files in the printed table. The JSON output lists more.
+const FILES_SHOWN_MAX: usize = 20;
+/// Interval at which the progress is updated.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct VerifyArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Print errors only
+    #[arg(short, long)]
+    quiet: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct Target {
+    /// Name of the file to verify
+    #[arg(short, long)]
+    name: Option<FileName>,
+    /// Verify all files whose names begin with this text; end it with / for a directory
+    #[arg(short, long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Verify all files
+    #[arg(long)]
+    all: bool,
+}
+
+impl VerifyArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (results, began) = (Verification::default(), Instant::now());
+        let outcome =
+            run_with_client(|world| self.cluster.client(world), async |_, client| self.verify(client, &results).await);
+        let report = results.report();
+        let has_results = report != VerificationReport::default();
+        if let Some(prefix) = self.target.prefix.filter(|_| outcome.is_ok() && !has_results) {
+            return Err(Failure::new(Exit::NotFound, format_args!("no file name begins with {prefix:?}")));
+        }
+        let error = outcome.as_ref().err();
+        let mut printed = Ok(());
+        // The results so far are shown after an interruption too.
+        if (self.json || !self.quiet) && (has_results || error.is_none_or(|error| error.exit == Exit::Interrupted)) {
+            printed = show(self.json, || report_json(&report, error), || report_text(&report, began.elapsed()));
+        }
+        outcome?;
+        verdict(&report).and(printed)
+    }
+
+    async fn verify(&self, client: &Client, results: &Verification) -> Result<(), Failure> {
+        let Target { name, prefix, .. } = &self.target;
+        let prefix = prefix.as_deref().unwrap_or_default();
+        let shown = name.as_ref().map_or(prefix, FileName::as_str);
+        let shown = if shown.is_empty() { "all files" } else { shown };
+        let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
+        let mut work = pin!(async {
+            let Some(name) = name else { return client.verify_all(prefix, results).await };
+            let file = client.stat(FileTarget::Name(name.clone())).await?;
+            progress.started(Some(file.size));
+            client.verify(&file, results).await
+        });
+        let mut total = pin!(total_size(client, prefix));
+        let (mut is_counting, mut shown) = (name.is_none(), 0);
+        if is_counting {
+            progress.started(None);
+        }
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done?),
+                total = &mut total, if is_counting => {
+                    progress.started(total);
+                    is_counting = false;
+                }
+                () = sleep(PROGRESS_INTERVAL) => {
+                    let bytes = results.bytes();
+                    progress.advanced(bytes - shown);
+                    shown = bytes;
+                }
+            }
+        }
+    }
+}
+
+/// Returns the total size of all files whose names begin with `prefix`, or `None` if they cannot be listed.
+async fn total_size(client: &Client, prefix: &str) -> Option<u64> {
+    let (mut listing, mut total) = (client.list(prefix), 0);
+    while let Some(file) = listing.next().await.ok()? {
+        total += file.size;
+    }
+    Some(total)
+}
+
+/// Fails if not all copies are intact.
+fn verdict(report: &VerificationReport) -> Result<(), Failure> {
+    let CopyCounts { damaged, missing, unchecked, .. } = report.copies();
+    let (bad, lost) = (damaged + missing, report.lost_chunks);
+    if lost > 0 {
+        let message = format!("{} no intact copy", count(lost, "chunk has", "chunks have"));
+        let hint = "start storage nodes that had copies, or upload the affected files again";
+        return Err(Failure::new(Exit::Integrity, message).hint(hint));
+    }
+    if bad > 0 {
+        let message = format!("{} damaged or missing", count(bad, "copy is", "copies are"));
+        let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
+        return Err(Failure::new(Exit::Integrity, message).hint(hint));
+    }
+    if unchecked > 0 {
+        let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
+        return Err(Failure::new(Exit::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes"));
+    }
+    Ok(())
+}
+
+fn report_text(report: &VerificationReport, took: Duration) -> String {
+    let VerificationReport { files, gone, chunks, bytes, nodes, affected, affected_files, .. } = report;
+    let mut text = String::new();
+    if !nodes.is_empty() {
+        let mut table = Table::new(["NODE", ">COPIES", ">SIZE", ">DAMAGED", ">MISSING", ">NOT CHECKED"]);
+        for (node, copies) in nodes {
+            let CopyCounts { intact_bytes, damaged, missing, unchecked, .. } = copies;
+            let name = NodeName::storage(*node);
+            table.row([&name, &copies.checked(), &ByteCount(*intact_bytes), damaged, missing, unchecked]);
+        }
+        text += &format!("{table}\n");
+    }
+    if !affected.is_empty() {
+        let mut table = Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
+        for AffectedFile { name, problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
+            table.row([name, &problems.damaged, &problems.missing, &problems.unchecked, &problems.lost_chunks]);
+        }
+        text += &table.to_string();
+        let more = affected_files.saturating_sub(FILES_SHOWN_MAX as u64);
+        text +=
+            &if more > 0 { format!("and {}\n\n", count(more, "other file", "other files")) } else { "\n".to_owned() };
+    }
+    let copies = count(report.copies().checked(), "copy", "copies");
+    text += &format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
+    text += &format!("in {} ({}) in {}\n", count(*files, "file", "files"), ByteCount(*bytes), span(took));
+    if report.copies_to_make > 0 {
+        let copies = count(report.copies_to_make, "copy is", "copies are");
+        text += &format!("{copies} still to be made: see `dfs-cli status`\n");
+    }
+    if *gone > 0 {
+        text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
+    }
+    text
+}
+
+fn report_json(report: &VerificationReport, error: Option<&Failure>) -> Value {
+    let counts = |copies: &CopyCounts| {
+        json!({
+            "copies": copies.checked(),
+            "intact_bytes": copies.intact_bytes,
+            "damaged": copies.damaged,
+            "missing": copies.missing,
+            "not_checked": copies.unchecked,
+        })
+    };
+    let node = |(node, copies): (&NodeId, &CopyCounts)| {
+        merged(json!({ "name": NodeName::storage(*node).to_string() }), counts(copies))
+    };
+    let file = |AffectedFile { name, file, problems }: &AffectedFile| {
+        json!({
+            "name": name.as_str(),
+            "id": file.0,
+            "damaged": problems.damaged,
+            "missing": problems.missing,
+            "not_checked": problems.unchecked,
+            "lost_chunks": problems.lost_chunks,
+        })
+    };
+    let files = json!({
+        "files": report.files,
+        "deleted_files": report.gone,
+        "file_bytes": report.bytes,
+        "chunks": report.chunks,
+        "lost_chunks": report.lost_chunks,
+        "copies_to_make": report.copies_to_make,
+    });
+    let details = json!({
+        "nodes": report.nodes.iter().map(node).collect::<Vec<_>>(),
+        "affected_files": report.affected.iter().map(file).collect::<Vec<_>>(),
+        "affected_files_omitted": report.affected_files - report.affected.len() as u64,
+        "error": error.map(|failure| failure.message.as_str()),
+    });
+    merged(merged(files, counts(&report.copies())), details)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+    use dfs_client::CopyProblems;
+    use dfs_core::id::{FileId, NodeId};
+
+    fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
+        VerificationReport { nodes: [(NodeId(1), copies)].into(), lost_chunks, ..VerificationReport::default() }
+    }
+
+    #[test]
+    fn the_exit_code_says_whether_all_copies_are_intact() {
+        let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
+        let outcome = |copies, lost| verdict(&report(copies, lost)).map_err(|failure| (failure.exit, failure.message));
+        assert_eq!(outcome(intact, 0), Ok(()));
+        let unchecked = CopyCounts { unchecked: 1, ..intact };
+        assert_eq!(outcome(unchecked, 0), Err((Exit::Unavailable, "1 copy was not checked".to_owned())));
+        let damaged = CopyCounts { damaged: 1, missing: 1, ..unchecked };
+        assert_eq!(outcome(damaged, 0), Err((Exit::Integrity, "2 copies are damaged or missing".to_owned())));
+        assert_eq!(outcome(intact, 1), Err((Exit::Integrity, "1 chunk has no intact copy".to_owned())));
+    }
+
+    #[test]
+    fn a_report_names_nodes_and_files() {
+        let copies = CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
+        let problems = CopyProblems { damaged: 1, ..CopyProblems::default() };
+        let file = AffectedFile { name: FileName::new("a/b").unwrap(), file: FileId(7), problems };
+        let affected = vec![file; FILES_SHOWN_MAX + 1];
+        let report = VerificationReport {
+            files: 30,
+            chunks: 3,
+            bytes: 3072,
+            affected_files: affected.len() as u64,
+            affected,
+            ..report(copies, 0)
+        };
+        let text = report_text(&report, Duration::from_secs(2));
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[1], "storage-1       3  2 KiB        1        0            0");
+        assert_eq!(lines[4], "a/b         1        0            0            0");
+        assert_eq!(lines[24], "and 1 other file");
+        assert_eq!(lines[26], "checked 3 copies of 3 chunks in 30 files (3 KiB) in 2.0 s");
+        assert_documented("verify", &[report_json(&report, None)]);
+    }
+}

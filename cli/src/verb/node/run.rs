@@ -1,0 +1,162 @@
+//! `node`: runs one node of a cluster.
+
+mod daemon;
+mod flags;
+mod members;
+mod watchdog;
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime;
+use crate::local::certificate;
+use crate::view::logging;
+use clap::Args;
+use daemon::Initialisation;
+pub use daemon::unusable;
+use dfs_core::id::Role;
+use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_nodes::InitialiseCluster;
+use dfs_nodes::settings::{NodeSettings, SettingsFile, Sources};
+use flags::SettingFlags;
+use members::Members;
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli node storage --config /etc/dfs/node.toml --log-level debug
+  dfs-cli node metadata --config /etc/dfs/node.toml
+  dfs-cli node storage --config /etc/dfs/node.toml --join
+  dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001
+
+Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY) or as an option. Options override the environment, which overrides the file.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct NodeArgs {
+    /// Role of the node: metadata or storage
+    role: Role,
+    /// TOML file with settings; paths in it are relative to its directory
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Start with an empty data directory, because the node is new or its disk was replaced
+    #[arg(long, conflicts_with = "init")]
+    join: bool,
+    /// Initialise a new cluster; do this only once, on one of the metadata nodes
+    #[arg(long, requires = "members")]
+    init: bool,
+    /// With --init: all metadata nodes of the new cluster, including this one
+    #[arg(long, requires = "init", value_name = "ID=ADDRESS,…")]
+    members: Option<Members>,
+    /// With --init: a cluster-wide setting, as in `dfs-cli settings set`
+    #[arg(long = "set", requires = "init", value_name = "KEY=VALUE")]
+    changes: Vec<SettingChange>,
+    /// Do not fail if the cluster is already initialised
+    #[arg(long, requires = "init", hide = true)]
+    unless_done: bool,
+    /// End this node when the parent process with this id ends
+    #[arg(long, value_name = "PID", hide = true)]
+    end_with_parent: Option<i32>,
+    /// On SIGUSR1, begin the fault that this file names
+    #[arg(long, value_name = "FILE", hide = true)]
+    fault_file: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Settings")]
+    flags: SettingFlags,
+}
+
+impl NodeArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let mut settings = load_settings(self.role, self.config.as_deref(), self.flags.0.clone())?;
+        settings.may_be_empty = self.join || self.init;
+        let initialisation = match &self.members {
+            Some(_) if self.role != Role::Metadata => {
+                return Err(Failure::new(Exit::Usage, "only a metadata node can initialise a cluster"));
+            }
+            Some(members) => {
+                members.check(&settings)?;
+                let cluster = InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? };
+                Some(Initialisation { cluster, unless_done: self.unless_done })
+            }
+            None => None,
+        };
+        if let Some(parent) = self.end_with_parent {
+            daemon::end_with(parent)?;
+        }
+        if self.role == Role::Metadata {
+            runtime::avoid_huge_pages();
+        }
+        certificate::refuse_exposed_key(&settings.key)?;
+        let repeats = logging::start(&settings)?;
+        daemon::run(settings, initialisation, repeats, self.fault_file)
+    }
+
+    fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {
+        let settings = ClusterSettings::default().changed(&self.changes);
+        settings.map_err(|error| Failure::new(Exit::Usage, error).hint(error.fix()))
+    }
+}
+
+/// Loads the settings of a node from a file, the environment and command-line options.
+pub fn load_settings(
+    role: Role,
+    config: Option<&Path>,
+    flags: Vec<(&'static str, String)>,
+) -> Result<NodeSettings, Failure> {
+    let text = match config {
+        Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
+        None => String::new(),
+    };
+    let file = config.map(|path| SettingsFile { path, text: &text });
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .collect();
+    let sources = Sources { file, environment, flags };
+    NodeSettings::load(role, &sources).map_err(|error| Failure::new(Exit::Usage, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+    use dfs_nodes::settings::SETTINGS;
+
+    #[derive(Debug, Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        node: NodeArgs,
+    }
+
+    #[test]
+    fn every_setting_has_a_flag() {
+        for setting in SETTINGS {
+            let line = CommandLine::try_parse_from(["dfs-cli", "storage", &setting.flag(), "-1"]);
+            assert_eq!(line.unwrap().node.flags.0, [(setting.key, "-1".to_owned())]);
+        }
+    }
+
+    #[test]
+    fn the_operators_manual_has_every_setting() {
+        let manual = include_str!("../../../../docs/OPERATIONS.md");
+        for setting in SETTINGS {
+            let only = match setting.roles {
+                [role] => format!(" ({role} nodes only)"),
+                _ => String::new(),
+            };
+            let (key, default, bounds, about) = (setting.key, setting.default, setting.bounds, setting.about);
+            let row = format!("| `{key}` | {default} | {bounds} | {about}{only} |");
+            assert!(manual.contains(&row), "docs/OPERATIONS.md lacks: {row}");
+        }
+    }
+
+    #[test]
+    fn the_settings_of_a_new_cluster_are_checked_before_it_starts() {
+        let settings = |arguments: &[&str]| {
+            let init = ["dfs-cli", "metadata", "--init", "--members", "1=10.0.0.1:7001"];
+            CommandLine::try_parse_from(init.iter().chain(arguments)).unwrap().node.cluster_settings()
+        };
+        assert_eq!(settings(&[]).unwrap(), ClusterSettings::default());
+        assert_eq!(settings(&["--set", "replication=1"]).unwrap().replication, 1);
+        let failure = settings(&["--set", "suspect_after_ms=100ms"]).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("suspect_after_ms"), "{failure}");
+    }
+}

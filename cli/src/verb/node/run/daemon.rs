@@ -1,0 +1,152 @@
+//! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
+
+use super::watchdog;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::interrupt::Interrupt;
+use crate::command::runtime::{THREADS_MAX, block_on_with};
+use crate::lab::launcher::follow_faults;
+use crate::local::certificate::{authority_warning, expiry_warning, refuse_exposed_key};
+use crate::view::logging::Repeats;
+use dfs_client::{Identity, World};
+use dfs_core::id::Role;
+use dfs_core::limit::METADATA_THREADS_MAX;
+use dfs_nodes::fault::FaultSwitch;
+use dfs_nodes::settings::NodeSettings;
+use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time for a node to shut down. After that, the process ends anyway. The next start recovers unfinished work.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Pause between two attempts to reach the members of the new cluster.
+const INITIALISE_RETRY: Duration = Duration::from_secs(1);
+
+/// How often a node reads its certificate again.
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The new cluster that this node initialises at its start.
+pub struct Initialisation {
+    pub cluster: InitialiseCluster,
+    /// If true, it is not an error that the cluster is already initialised.
+    pub unless_done: bool,
+}
+
+/// Makes the operating system kill this process when the thread that started it ends. `parent` is the process id of the
+/// parent.
+pub fn end_with(parent: i32) -> Result<(), Failure> {
+    let requested = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
+    requested.map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot watch the parent process: {cause}")))?;
+    // The parent may have ended before this request.
+    if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
+}
+
+/// Runs a node until a signal stops it or the node fails.
+pub fn run(
+    settings: NodeSettings,
+    initialisation: Option<Initialisation>,
+    repeats: Repeats,
+    fault_file: Option<PathBuf>,
+) -> Result<(), Failure> {
+    let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
+    let work = async move {
+        let mut interrupt = Interrupt::listen()?;
+        let mut environment = Environment::production(&settings).map_err(unusable)?;
+        let scope = environment.world.scope.clone();
+        let _faults =
+            fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
+        let _reporting = scope.spawn(repeats.report()).owned();
+        let renewing = follow_certificate(environment.world.clone(), environment.identity.clone(), settings.clone());
+        let _renewing = scope.spawn(renewing).owned();
+        let node = scope.enter(dfs_nodes::start(settings, environment)).await;
+        let node = node.map_err(|error| match error {
+            StartError::Empty => Failure::new(Exit::LocalFile, error).hint(
+                "check that its disk is mounted; if the node is new or its disk was replaced, start it once with --join",
+            ),
+            error => Failure::new(Exit::Failure, error),
+        })?;
+        let outcome = tokio::select! {
+            () = interrupt.received() => Ok(()),
+            reason = node.ended() => Err(Failure::new(Exit::Failure, reason)),
+            failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
+        };
+        match &outcome {
+            Ok(()) => tracing::info!("shutting down"),
+            Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
+        }
+        // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
+        tokio::select! {
+            stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
+                if stopped.is_err() {
+                    tracing::warn!("the shutdown did not finish within {} s", STOP_TIMEOUT.as_secs());
+                }
+            }
+            () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
+        }
+        outcome
+    };
+    block_on_with(threads, watchdog::watch(work))
+}
+
+/// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.
+async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Failure {
+    let Some(Initialisation { cluster, unless_done }) = initialisation else { return std::future::pending().await };
+    loop {
+        match node.initialise(cluster.clone()).await {
+            Ok(id) => tracing::info!(cluster = %id, "initialised the cluster"),
+            Err(InitialiseError::AlreadyInitialised | InitialiseError::MemberInUse(_)) if unless_done => {
+                tracing::info!("the cluster is already initialised");
+            }
+            // The other members may not have started yet.
+            Err(error @ (InitialiseError::NoResponse(_) | InitialiseError::NoMajority)) => {
+                tracing::warn!("the cluster is not initialised yet: {error}");
+                sleep(INITIALISE_RETRY).await;
+                continue;
+            }
+            Err(error @ InitialiseError::AlreadyInitialised) => {
+                return Failure::new(Exit::AlreadyExists, error).hint("start it without --init");
+            }
+            Err(error) => return Failure::new(Exit::Failure, error),
+        }
+        return std::future::pending().await;
+    }
+}
+
+/// Converts the error of creating the environment of a node.
+pub fn unusable(error: EnvironmentError) -> Failure {
+    let exit = match &error {
+        EnvironmentError::Settings(_) => Exit::Usage,
+        EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => Exit::LocalFile,
+        EnvironmentError::Metrics { .. } => Exit::Failure,
+    };
+    Failure::new(exit, error)
+}
+
+/// Uses a renewed certificate as soon as its files are complete, and warns while the present one or the authority expires soon.
+async fn follow_certificate(world: World, identity: Identity, settings: NodeSettings) {
+    loop {
+        let now = world.wall_clock.now();
+        let own = expiry_warning(&settings.name(), identity.expires(), now);
+        for warning in own.into_iter().chain(authority_warning(identity.authority_expires(), now)) {
+            tracing::warn!("{warning}");
+        }
+        sleep(CERTIFICATE_INTERVAL).await;
+        let NodeSettings { ca, certificate, key, .. } = settings.clone();
+        let (identity, now) = (identity.clone(), world.wall_clock.now());
+        let load = move || {
+            refuse_exposed_key(&key).map_err(|failure| failure.message)?;
+            Identity::load(&ca, &certificate, &key)
+                .and_then(|renewed| identity.renew(&renewed, now))
+                .map_err(|error| error.to_string())
+        };
+        match world.scope.blocking(load).await {
+            Ok(Ok(true)) => {
+                tracing::info!("using the renewed certificate")
+            }
+            Ok(Err(reason)) => tracing::warn!("keeping the present certificate: {reason}"),
+            _ => {}
+        }
+    }
+}

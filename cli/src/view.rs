@@ -1,0 +1,11 @@
+//! What users see: text for people, JSON for programs, progress and logs.
+
+pub mod json;
+pub mod leaderless;
+pub mod logging;
+pub mod moment;
+pub mod node_report;
+pub mod output;
+pub mod progress;
+pub mod table;
+pub mod transfer;

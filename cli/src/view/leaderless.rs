@@ -1,0 +1,197 @@
+//! A cluster without a metadata leader: what each metadata node reports about itself.
+//!
+//! Deliberately absent: files and storage nodes. Only a leader knows their state.
+
+use crate::command::failure::Failure;
+use crate::view::moment::span_ms;
+use crate::view::node_report::{self, NodeReport};
+use crate::view::table::{Table, labelled};
+use dfs_client::{Client, ClientError};
+use dfs_core::id::NodeName;
+use dfs_core::wire::metadata::{Leadership, NodeDescription};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+/// What the metadata nodes report while the cluster has no leader.
+pub struct Leaderless {
+    /// What the first metadata node that responded knows about the last leader.
+    leadership: Leadership,
+    pub members: Vec<NodeReport>,
+}
+
+/// Converts the error of a request that needs a metadata leader to the failure of the command, with advice. If metadata
+/// nodes respond but have no leader, first calls `show` to print their reports.
+pub async fn explain(
+    client: &Client,
+    error: ClientError,
+    show: impl FnOnce(&Leaderless) -> Result<(), Failure>,
+) -> Failure {
+    if !matches!(error, ClientError::Unavailable { .. }) {
+        return error.into();
+    }
+    let failure = Failure::from(error);
+    let Ok(leadership) = client.who_leads().await else { return failure };
+    let members = leadership.members.iter();
+    let requests = members.map(|member| node_report::fetch(client, NodeName::metadata(member.node), member.address));
+    let leaderless = Leaderless { members: join_all(requests).await, leadership };
+    // The command fails in any case, so a print error is ignored.
+    let _ = show(&leaderless);
+    failure.hint(leaderless.hint())
+}
+
+impl Leaderless {
+    fn responding(&self) -> usize {
+        self.members.iter().filter(|member| member.description.is_ok()).count()
+    }
+
+    /// Returns the number of metadata nodes that respond and have a vote. In a new cluster no node has one yet.
+    fn voting(&self) -> usize {
+        self.descriptions()
+            .filter(|description| description.votes != Some(false) && description.fault.is_none())
+            .count()
+    }
+
+    fn descriptions(&self) -> impl Iterator<Item = &NodeDescription> {
+        self.members.iter().filter_map(|member| member.description.as_ref().ok())
+    }
+
+    fn hint(&self) -> String {
+        let (responding, voting, all) = (self.responding(), self.voting(), self.members.len());
+        if 2 * voting > all {
+            return format!("{responding} of {all} metadata nodes respond and should soon elect a leader: try again");
+        }
+        if let Some((node, fault)) = self.descriptions().find_map(|node| Some((node.node, node.fault?))) {
+            let name = NodeName::metadata(node);
+            return format!("{voting} of {all} metadata nodes can vote, and a majority is needed; {name} {fault}");
+        }
+        let lost = if self.leadership.cluster.is_some() { responding - voting } else { 0 };
+        if lost > 0 && 2 * (all - lost) <= all {
+            return format!(
+                "{lost} of {all} metadata nodes have lost their metadata, so the others cannot elect a leader: start \
+                 them with their old disks, or see `dfs-cli meta recover --help`"
+            );
+        }
+        if lost > 0 {
+            return format!("{voting} of {all} metadata nodes can vote, and a majority is needed: start the others");
+        }
+        format!("{responding} of {all} metadata nodes respond, and a majority is needed: start the others")
+    }
+
+    /// Formats the output of `dfs-cli status` for a cluster without a leader.
+    pub fn screen(&self) -> String {
+        let known = &self.leadership;
+        let last = known.leader.map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
+        let mut metadata = format!("{} of {} responding", self.responding(), self.members.len());
+        for member in &self.members {
+            metadata += &format!("\n{} at {}: {}", member.name, member.address, state(member));
+        }
+        let unknown = || "unknown without a leader".to_owned();
+        labelled([
+            ("cluster", known.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string())),
+            ("leader", format!("none in term {}{}", known.term, last.unwrap_or_default())),
+            ("log index", known.applied.to_string()),
+            ("metadata", metadata),
+            ("storage", unknown()),
+            ("files", unknown()),
+            ("repair", unknown()),
+        ])
+    }
+
+    /// Formats the output of `dfs-cli nodes` for a cluster without a leader.
+    pub fn table(&self) -> String {
+        let mut table = Table::new(["METADATA", "ADDRESS", "STATE"]);
+        for member in &self.members {
+            table.row([&member.name, &member.address, &state(member)]);
+        }
+        format!("{table}\nThe state of storage nodes is unknown without a leader.\n")
+    }
+
+    pub fn json(&self) -> Value {
+        json!({
+            "cluster": self.leadership.cluster.map(|cluster| cluster.id.to_string()),
+            "leader": null,
+            "term": self.leadership.term,
+            "applied_index": self.leadership.applied,
+            "cluster_time_ms": self.leadership.cluster_time.0,
+            "metadata": self.members.iter().map(node_report::json).collect::<Vec<_>>(),
+            "storage": null,
+        })
+    }
+}
+
+fn state(member: &NodeReport) -> String {
+    match &member.description {
+        Ok(description) => {
+            let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
+            let fault = description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
+        }
+        Err(_) => "no response".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+    use crate::view::node_report::tests::{no_report, report};
+    use dfs_core::id::ClusterId;
+    use dfs_core::time::ClusterTime;
+
+    fn leaderless(responding: u64) -> Leaderless {
+        let member = |node: u64| {
+            let name = format!("metadata-{node}");
+            if node <= responding { report(&name) } else { no_report(&name) }
+        };
+        let leadership = Leadership {
+            cluster: Some(ClusterId(7).into()),
+            leader: None,
+            members: Vec::new(),
+            term: 3,
+            applied: 42,
+            cluster_time: ClusterTime(61_000),
+        };
+        Leaderless { leadership, members: (1..=3).map(member).collect() }
+    }
+
+    #[test]
+    fn what_is_known_is_shown_and_what_is_not_is_said_to_be_so() {
+        let screen = leaderless(1).screen();
+        assert!(
+            screen.contains("leader     none in term 3\nlog index  42\nmetadata   1 of 3 responding\n"),
+            "{screen}"
+        );
+        assert!(screen.contains("metadata-1 at 127.0.0.1:7001: up for 5.0 s\n"), "{screen}");
+        assert!(screen.contains("metadata-3 at 127.0.0.1:7001: no response\n"), "{screen}");
+        assert!(screen.contains("storage    unknown without a leader\n"), "{screen}");
+        let table = leaderless(1).table();
+        assert!(table.contains("metadata-2  127.0.0.1:7001  no response\n"), "{table}");
+        let json = leaderless(1).json();
+        assert!(json["leader"].is_null() && json["storage"].is_null(), "{json}");
+        assert_documented("status and nodes without a leader", &[json]);
+    }
+
+    #[test]
+    fn the_advice_is_to_start_nodes_only_where_too_few_respond() {
+        let hint = leaderless(1).hint();
+        assert_eq!(hint, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
+        assert!(leaderless(2).hint().ends_with("try again"));
+    }
+
+    #[test]
+    fn nodes_that_lost_their_metadata_are_not_expected_to_elect_a_leader() {
+        let mut wiped = leaderless(3);
+        for member in &mut wiped.members[1..] {
+            member.description.as_mut().unwrap().votes = Some(false);
+        }
+        assert!(wiped.hint().starts_with("2 of 3 metadata nodes have lost their metadata"));
+        assert!(wiped.screen().contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n"));
+        // A node without a log knows no members.
+        let unknown = Leaderless { members: Vec::new(), ..leaderless(3) };
+        assert!(!unknown.hint().contains("recover"), "{}", unknown.hint());
+        // The third node may still have everything.
+        wiped.members[0] = no_report("metadata-1");
+        wiped.members[1] = report("metadata-2");
+        assert!(wiped.hint().ends_with("start the others"), "{}", wiped.hint());
+    }
+}

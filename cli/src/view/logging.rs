@@ -1,0 +1,98 @@
+//! The log of a node: one `tracing` event per line on standard error. Each line names the node.
+
+mod repeats;
+
+pub use repeats::Repeats;
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use dfs_nodes::settings::{LogFilter, LogFormat, NodeSettings};
+use std::fmt;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt;
+
+/// Starts logging with the log level and format of the node's settings. Fails if this process has already started
+/// logging.
+///
+/// Lines that are repeated are dropped. The caller must run [`Repeats::report`], which logs their number.
+pub fn start(settings: &NodeSettings) -> Result<Repeats, Failure> {
+    let node = settings.name();
+    let filter = EnvFilter::new(directives(&settings.log_level));
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let repeats = Repeats::default();
+    let started = match settings.log_format {
+        LogFormat::Text => subscriber
+            .with_ansi(false)
+            .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", inner })
+            .finish()
+            .with(repeats.clone())
+            .try_init(),
+        LogFormat::Json => subscriber
+            .json()
+            .flatten_event(true)
+            .map_event_format(|inner| Named { opening: format!("{{\"node\":\"{node}\","), replaces: "{", inner })
+            .finish()
+            .with(repeats.clone())
+            .try_init(),
+    };
+    started.map_err(|error| Failure::new(Exit::Failure, format_args!("cannot log: {error}")))?;
+    // Panics become events, so that programs that parse the log see them.
+    std::panic::set_hook(Box::new(|panic| {
+        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let cause = panic.payload_as_str().unwrap_or("unknown cause");
+        tracing::error!(place, cause, "this is a bug: a task panicked");
+    }));
+    Ok(repeats)
+}
+
+/// Returns the log filter from the settings. Unless the filter names `openraft`, only warnings of that library are
+/// logged: its many `info` events do not help operators.
+fn directives(filter: &LogFilter) -> String {
+    let text = filter.as_str();
+    let mut levels = text.split(',').filter(|directive| !directive.contains('='));
+    let is_wide = levels.any(|level| matches!(level, "info" | "debug" | "trace"));
+    if is_wide && !text.contains("openraft") { format!("{text},openraft=warn") } else { text.to_owned() }
+}
+
+/// Formats log events as `inner` does, and adds the node's name at the beginning of each line.
+struct Named<F> {
+    /// Text at the beginning of each log line. It contains the node's name.
+    opening: String,
+    /// Text at the beginning of each line from `inner` that `opening` replaces: `{` for JSON, otherwise empty.
+    replaces: &'static str,
+    inner: F,
+}
+
+impl<S, N, F> FormatEvent<S, N> for Named<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let mut line = String::new();
+        self.inner.format_event(context, Writer::new(&mut line), event)?;
+        writer.write_str(&self.opening)?;
+        writer.write_str(line.strip_prefix(self.replaces).unwrap_or(&line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_raft_engine_is_quiet_unless_named() {
+        let of = |text: &str| directives(&LogFilter::parse(text).unwrap());
+        assert_eq!(of("info"), "info,openraft=warn");
+        assert_eq!(of("debug,dfs_actors=trace"), "debug,dfs_actors=trace,openraft=warn");
+        assert_eq!(of("error"), "error");
+        assert_eq!(of("info,openraft=debug"), "info,openraft=debug");
+        assert_eq!(of("dfs_actors=debug"), "dfs_actors=debug");
+    }
+}

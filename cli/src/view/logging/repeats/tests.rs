@@ -1,0 +1,115 @@
+use super::*;
+use tokio::time::{advance, timeout};
+use tracing::subscriber::DefaultGuard;
+use tracing_subscriber::layer::SubscriberExt;
+
+/// Collects the log lines of a test that pass [`Repeats`].
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<Vec<String>>>);
+
+impl Log {
+    /// Captures the log lines of this thread until the guard is dropped.
+    fn capture() -> (Log, Repeats, DefaultGuard) {
+        let (log, repeats) = (Log::default(), Repeats::default());
+        let subscriber = tracing_subscriber::registry().with(log.clone()).with(repeats.clone());
+        (log, repeats, tracing::subscriber::set_default(subscriber))
+    }
+
+    /// Returns the lines since the last call.
+    fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock())
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Log {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut text = format!("{} ", event.metadata().level());
+        DefaultFields::new().format_fields(Writer::new(&mut text), event).unwrap();
+        self.0.lock().push(text);
+    }
+}
+
+/// Calls `line` once a second and returns the reports of this time.
+async fn seconds(repeats: &Repeats, seconds: u32, mut line: impl FnMut()) -> Vec<String> {
+    let mut reports = Vec::new();
+    for _ in 0..seconds {
+        line();
+        advance(Duration::from_secs(1)).await;
+        reports.extend(repeats.due(Instant::now()).into_iter().map(|(level, report)| format!("{level} {report}")));
+    }
+    reports
+}
+
+fn unreachable(node: u64) {
+    tracing::warn!(node, "no response");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_count() {
+    let (log, repeats, _guard) = Log::capture();
+    let reports = seconds(&repeats, 1300, || (1..=2).for_each(unreachable)).await;
+    assert_eq!(log.take(), ["WARN no response node=1", "WARN no response node=2"]);
+    let report = |count, node| {
+        format!(
+            "WARN repeated {count} times in 10 min 0 s: dfs_cli::view::logging::repeats::tests: no response node={node}"
+        )
+    };
+    assert_eq!(reports, [report(599, 1), report(599, 2), report(600, 1), report(600, 2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_condition_that_ends_is_reported_and_logged_again_when_it_returns() {
+    let (log, repeats, _guard) = Log::capture();
+    assert!(seconds(&repeats, 31, || unreachable(1)).await.is_empty());
+    let ended = seconds(&repeats, 20, || {}).await;
+    assert_eq!(ended.len(), 1, "{ended:?}");
+    assert!(ended[0].starts_with("WARN repeated 30 times in 30.0 s, then no more: "), "{ended:?}");
+    assert_eq!(log.take().len(), 1);
+    unreachable(1);
+    assert_eq!(log.take(), ["WARN no response node=1"]);
+    assert!(seconds(&repeats, 20, || {}).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_and_debug_lines_are_always_logged() {
+    let (log, repeats, _guard) = Log::capture();
+    let toggle = || {
+        tracing::warn!(name: "health_change", cause = "silence", "storage node {} changed to suspect", 3);
+        tracing::info!(name: "health_change", cause = "heartbeat", "storage node {} changed to alive", 3);
+        tracing::debug!("a detail");
+    };
+    assert!(seconds(&repeats, 5, toggle).await.is_empty());
+    let lines = log.take();
+    assert_eq!(lines.len(), 15);
+    assert_eq!(lines[12], "WARN storage node 3 changed to suspect cause=\"silence\"");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_always_differ_are_bounded() {
+    let (log, repeats, _guard) = Log::capture();
+    let mut next = 0;
+    let different = || {
+        next += 1;
+        unreachable(next);
+    };
+    let mut reports = seconds(&repeats, 600, different).await;
+    // The first line beyond the limit is logged as well.
+    assert_eq!(log.take().len(), LINES_MAX + 1);
+    reports.extend(seconds(&repeats, 700, || {}).await);
+    assert_eq!(reports.len(), 1, "{reports:?}");
+    assert!(reports[0].starts_with("WARN repeated 549 times") && reports[0].ends_with(OTHER_LINES), "{reports:?}");
+    assert!(repeats.0.lock().is_empty(), "ended conditions use no memory");
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_are_lines_of_the_log_and_are_not_counted_themselves() {
+    let (log, repeats, _guard) = Log::capture();
+    for _ in 0..2 {
+        unreachable(1);
+        unreachable(1);
+        timeout(Duration::from_secs(30), repeats.clone().report()).await.unwrap_err();
+        let lines = log.take();
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines[1].starts_with("WARN repeated 1 time in 0 ms, then no more: "), "{lines:?}");
+    }
+}

@@ -1,0 +1,90 @@
+//! Prints to standard output and standard error. The macros of the standard library would panic when a write fails.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use serde_json::Value;
+use std::fmt::Display;
+use std::io::Write;
+
+/// Prints text to standard output, without adding a newline.
+pub fn print(text: impl Display) -> Result<(), Failure> {
+    print_bytes(text.to_string().as_bytes())
+}
+
+/// Prints bytes to standard output, without changing them.
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut output = std::io::stdout().lock();
+    output.write_all(bytes).and_then(|()| output.flush()).map_err(|cause| Failure::output(&cause))
+}
+
+/// Prints indented JSON if `as_json` is true, and text otherwise.
+pub fn show(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    if as_json { print(format_args!("{:#}\n", json())) } else { print(text()) }
+}
+
+/// Prints one line to standard error. Ignores write errors.
+pub fn note(text: impl Display) {
+    let _ = writeln!(std::io::stderr().lock(), "{text}");
+}
+
+/// Prints one JSON value per line to standard output. If the reader closes the pipe, the command continues without
+/// output.
+#[derive(Debug, Default)]
+pub struct JsonLines {
+    failure: Option<Failure>,
+}
+
+impl JsonLines {
+    pub fn print(&mut self, value: &Value) {
+        self.write(&mut std::io::stdout().lock(), value);
+    }
+
+    fn write(&mut self, output: &mut impl Write, value: &Value) {
+        if self.failure.is_none() {
+            let written = writeln!(output, "{value}").and_then(|()| output.flush());
+            self.failure = written.map_err(|cause| Failure::output(&cause)).err();
+        }
+    }
+
+    /// Fails if `outcome` is a failure, or if a line could not be written. A closed pipe is not an error.
+    pub fn conclude(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+        outcome.and_then(|()| self.failure.filter(|failure| failure.exit != Exit::Done).map_or(Ok(()), Err))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io;
+
+    /// A writer that accepts this many writes and then fails with this error. It collects the bytes.
+    struct Output(usize, io::ErrorKind, Vec<u8>);
+
+    impl Write for Output {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 = self.0.checked_sub(1).ok_or(self.1)?;
+            self.2.extend_from_slice(bytes);
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_closed_pipe_does_not_change_the_outcome_of_the_work() {
+        let closed = || {
+            let (mut lines, mut output) = (JsonLines::default(), Output(2, io::ErrorKind::BrokenPipe, Vec::new()));
+            (0..3).for_each(|_| lines.write(&mut output, &Value::from(7)));
+            assert_eq!(output.2, b"7\n");
+            lines
+        };
+        assert_eq!(closed().conclude(Ok(())), Ok(()));
+        let failed = Failure::new(Exit::Integrity, "1 of 2 files were not downloaded");
+        assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
+        let mut lines = JsonLines::default();
+        lines.write(&mut Output(0, io::ErrorKind::StorageFull, Vec::new()), &Value::from(7));
+        assert_eq!(lines.conclude(Ok(())).unwrap_err().exit, Exit::LocalFile);
+    }
+}

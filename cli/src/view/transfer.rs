@@ -1,0 +1,217 @@
+//! The results of uploads and downloads: printed as JSON, counted, and combined into one exit code.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::view::output::{JsonLines, note};
+use crate::view::progress::SharedProgress;
+use crate::view::table::count;
+use dfs_core::id::FileId;
+use dfs_core::name::FileName;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferOutcome {
+    Uploaded,
+    Downloaded,
+    /// Every byte of the file was read and checked, but not saved.
+    Verified,
+    /// Nothing was transferred, because the same file already exists at the target.
+    Unchanged,
+    /// The file is a symbolic link that points outside of the directory, and was not restored.
+    Skipped,
+}
+
+impl TransferOutcome {
+    pub fn word(self) -> &'static str {
+        match self {
+            TransferOutcome::Uploaded => "uploaded",
+            TransferOutcome::Downloaded => "downloaded",
+            TransferOutcome::Verified => "verified",
+            TransferOutcome::Unchanged => "unchanged",
+            TransferOutcome::Skipped => "skipped",
+        }
+    }
+}
+
+/// The result of a successful upload or download.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transferred {
+    pub outcome: TransferOutcome,
+    /// Number of bytes that an interrupted earlier run had already transferred.
+    pub resumed_bytes: u64,
+}
+
+/// The result of uploading or downloading one file. Unknown details are absent.
+#[derive(Clone, Copy, Debug)]
+pub struct FileResult<'a> {
+    pub name: Option<&'a FileName>,
+    pub path: Option<&'a Path>,
+    pub id: Option<FileId>,
+    /// Size of the file, or of the requested range, in bytes.
+    pub bytes: Option<u64>,
+    pub result: &'a Result<Transferred, Failure>,
+}
+
+impl FileResult<'_> {
+    pub fn json(&self) -> Value {
+        json!({
+            "outcome": self.result.as_ref().map_or("failed", |transferred| transferred.outcome.word()),
+            "name": self.name.map(FileName::as_str),
+            "path": self.path.map(|path| path.to_string_lossy().into_owned()),
+            "id": self.id.map(|id| id.0),
+            "bytes": self.bytes,
+            "resumed_bytes": self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),
+            "error": self.result.as_ref().err().map(|failure| failure.message.as_str()),
+        })
+    }
+}
+
+/// The combined results of many uploads or downloads. With `--json`, it prints a line for each file and then the
+/// totals, even after an interruption.
+#[derive(Debug)]
+pub struct TransferTotals {
+    /// Outcome of each successful transfer, unless the file is [`Unchanged`](TransferOutcome::Unchanged). Used in
+    /// messages.
+    goal: TransferOutcome,
+    /// Prints one JSON value per line. Absent without `--json`.
+    lines: Option<JsonLines>,
+    done: u64,
+    unchanged: u64,
+    skipped: u64,
+    failed: u64,
+    bytes: u64,
+    resumed_bytes: u64,
+    exits: BTreeSet<Exit>,
+}
+
+impl TransferTotals {
+    pub fn new(goal: TransferOutcome, json: bool) -> TransferTotals {
+        let lines = json.then(JsonLines::default);
+        let (done, unchanged, skipped, failed, bytes, resumed_bytes) = (0, 0, 0, 0, 0, 0);
+        TransferTotals { goal, lines, done, unchanged, skipped, failed, bytes, resumed_bytes, exits: BTreeSet::new() }
+    }
+
+    pub fn add(&mut self, file: &FileResult<'_>) {
+        match file.result {
+            Ok(Transferred { outcome: TransferOutcome::Unchanged, .. }) => self.unchanged += 1,
+            Ok(Transferred { outcome: TransferOutcome::Skipped, .. }) => self.skipped += 1,
+            Ok(transferred) => {
+                self.done += 1;
+                self.bytes += file.bytes.unwrap_or(0);
+                self.resumed_bytes += transferred.resumed_bytes;
+            }
+            Err(failure) => {
+                self.failed += 1;
+                self.exits.insert(failure.exit);
+            }
+        }
+        if let Some(lines) = &mut self.lines {
+            lines.print(&file.json());
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.done + self.unchanged + self.skipped + self.failed == 0
+    }
+
+    /// Prints the totals, and fails if any file failed. `stopped` is the reason if some files were not tried.
+    pub fn conclude(mut self, progress: &SharedProgress, stopped: Option<Failure>) -> Result<(), Failure> {
+        if self.done > 0 || self.is_empty() && stopped.is_none() {
+            progress.finish(&format!("{} {} below", self.goal.word(), count(self.done, "file", "files")));
+        }
+        if self.unchanged > 0 && !progress.is_quiet() {
+            note(format_args!("skipped {} without changes", count(self.unchanged, "file", "files")));
+        }
+        if self.skipped > 0 && !progress.is_quiet() {
+            let links = count(self.skipped, "symbolic link", "symbolic links");
+            note(format_args!("skipped {links} to outside of the directory; --all-links restores them too"));
+        }
+        let lines = self.print_totals(stopped.as_ref()).unwrap_or_default();
+        lines.conclude(stopped.map_or_else(|| self.verdict(), Err))
+    }
+
+    fn json(&self, stopped: Option<&Failure>) -> Value {
+        json!({
+            "done": self.done,
+            "unchanged": self.unchanged,
+            "skipped": self.skipped,
+            "failed": self.failed,
+            "bytes": self.bytes,
+            "resumed_bytes": self.resumed_bytes,
+            "error": stopped.map(|failure| failure.message.as_str()),
+        })
+    }
+
+    /// Prints the totals as the last line of JSON, and returns the printer. Prints nothing and returns `None` without
+    /// `--json`, or if the totals were already printed.
+    fn print_totals(&mut self, stopped: Option<&Failure>) -> Option<JsonLines> {
+        let mut lines = self.lines.take()?;
+        lines.print(&self.json(stopped));
+        Some(lines)
+    }
+
+    /// Fails if any file failed. If all failures have the same exit code, uses that code.
+    fn verdict(&self) -> Result<(), Failure> {
+        let exit = match (self.exits.first(), self.exits.len()) {
+            (None, _) => return Ok(()),
+            (Some(exit), 1) => *exit,
+            _ => Exit::Failure,
+        };
+        let all = self.done + self.unchanged + self.skipped + self.failed;
+        let message = format!("{} of {all} files were not {}", self.failed, self.goal.word());
+        Err(Failure::new(exit, message).hint("the reasons are listed above"))
+    }
+}
+
+impl Drop for TransferTotals {
+    fn drop(&mut self) {
+        self.print_totals(Some(&Failure::interrupted()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::json::tests::assert_documented;
+
+    fn totals(exits: &[Exit]) -> TransferTotals {
+        let mut totals = TransferTotals::new(TransferOutcome::Downloaded, false);
+        let mut add = |result: Result<Transferred, Failure>| {
+            totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &result });
+        };
+        add(Ok(Transferred { outcome: TransferOutcome::Downloaded, resumed_bytes: 2 }));
+        add(Ok(Transferred { outcome: TransferOutcome::Unchanged, resumed_bytes: 0 }));
+        exits.iter().for_each(|exit| add(Err(Failure::new(*exit, "broken"))));
+        totals
+    }
+
+    #[test]
+    fn the_exit_code_is_that_of_the_failures_if_they_are_alike() {
+        let progress = SharedProgress::new("downloading", "a", true);
+        let verdict = |exits: &[Exit]| totals(exits).conclude(&progress, None);
+        assert_eq!(verdict(&[]), Ok(()));
+        let alike = verdict(&[Exit::Integrity, Exit::Integrity]).unwrap_err();
+        assert_eq!((alike.exit, alike.message.as_str()), (Exit::Integrity, "2 of 4 files were not downloaded"));
+        assert_eq!(verdict(&[Exit::Integrity, Exit::LocalFile]).unwrap_err().exit, Exit::Failure);
+        let stopped = totals(&[Exit::Integrity]).conclude(&progress, Some(Failure::new(Exit::Unavailable, "gone")));
+        assert_eq!(stopped.unwrap_err().exit, Exit::Unavailable);
+        assert!(TransferTotals::new(TransferOutcome::Uploaded, false).is_empty() && !totals(&[]).is_empty());
+    }
+
+    #[test]
+    fn a_file_is_printed_with_the_same_fields_whatever_its_result() {
+        let name = FileName::new("a/b").unwrap();
+        let printed = |result: &Result<Transferred, Failure>| {
+            FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.json()
+        };
+        let uploaded = printed(&Ok(Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes: 1 }));
+        assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
+        let failed = printed(&Err(Failure::new(Exit::NotFound, "none")));
+        assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");
+        for file in [uploaded, failed] {
+            assert_documented("upload and download", &[file, totals(&[]).json(None)]);
+        }
+    }
+}

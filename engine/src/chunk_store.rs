@@ -1,0 +1,459 @@
+//! The chunk store: keeps a storage node's chunks in append-only segment files.
+//!
+//! The store owns one locked data directory. The file `STORE` identifies the store, the files in `segments/` contain
+//! the records, and a key-value store contains the index, which can be rebuilt from the segments. A record is one chunk
+//! with its checksums (see [`record`] for the format). Each record has an *epoch*: the number of the placement, the
+//! choice of storage nodes, under which the chunk was written.
+//!
+//! **Guarantees.** When [`ChunkWriter::seal`] succeeds, the record is durable and complete. There is at most one valid
+//! record per (file, chunk index, epoch), and its content never changes. A damaged record is not reported as stored,
+//! and can be replaced by the same content. Payload that fails its checksum is never returned. After a crash, an
+//! unsealed record is absent or complete.
+//!
+//! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at the end of the last
+//! segment. Two *lanes*, threads that run jobs one after the other, do the disk work. The *writes* lane writes the
+//! payload of each writer into its region. Sealing passes the last piece of the record to the *flushes* lane, which writes
+//! those of all waiting records, makes them durable with one fdatasync per segment, adds them to the index, and then reports
+//! success to the writers.
+//!
+//! **Failures.** A write that fails for lack of space affects only the records in it. After an IO error of a write, or a
+//! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must end. When
+//! the disk is full, the store refuses new chunks and loses nothing. It also refuses them while the disk does not respond.
+//!
+//! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
+//! wait for the writes lane. Callers limit the number of writers and readers.
+//!
+//! **Space.** The region of a deleted record is freed at once, and a segment without records is removed. File systems that
+//! cannot free parts of a file keep the space until the other records of the segment have moved.
+//!
+//! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums; callers do that.
+
+mod compaction;
+pub mod conformance;
+mod damaged;
+mod deletion;
+mod flush;
+mod hang;
+mod identity;
+mod index;
+pub mod inspect;
+mod lost;
+mod maintenance;
+mod newest;
+mod reader;
+pub mod record;
+mod recovery;
+mod scan;
+mod segment;
+mod shared;
+mod space;
+mod spare;
+mod tail;
+#[cfg(test)]
+pub(crate) mod tests;
+mod write_claims;
+mod writer;
+
+pub use deletion::DeletedRecords;
+pub use identity::StoreMembership;
+pub use index::{forget_index_damage, is_index_damaged};
+pub use maintenance::{CheckCounts, StoredChunk};
+pub use reader::ChunkReader;
+pub use record::{Position, RecordKey};
+pub use segment::DIRECTORY;
+pub use spare::release_for_index;
+pub use writer::ChunkWriter;
+
+use crate::disk::Disk;
+use crate::key_value::KeyValue;
+use crate::report_outbox::ReportOutbox;
+use dfs_core::checksum::Digest;
+use dfs_core::id::{BlobId, ChunkId, ClusterIdentity, Epoch, GroupIndex, StoreId};
+use dfs_core::limit::CHUNK_BYTES_MAX;
+use dfs_core::refusal::Refusal;
+use dfs_core::token::StoreKey;
+use dfs_core::wire::chunk::HeldChunk;
+use dfs_core::wire::metadata::StorageLoad;
+use dfs_transport::world::{Entropy, OwnedTask, Scope};
+use identity::Identity;
+use shared::SharedStore;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Default maximum size of a segment file, in bytes.
+const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
+/// Interval at which the store updates its free disk space and, if one is due, saves a checkpoint of its index.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
+/// Bytes of new records after which a checkpoint of the index is saved. A restart scans only the records that were
+/// written after the last checkpoint, so a lower number makes restarts faster.
+const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
+/// Time since the last checkpoint of the index after which another one is saved, if there are new records.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a request to the chunk store failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The store has no record of this chunk and epoch.
+    #[error("the store does not hold this chunk")]
+    Missing,
+    /// The stored record of the chunk differs from what was written.
+    #[error("the store's copy of this chunk is damaged")]
+    Damaged,
+    /// The disk returned an error when the record was read. The record may be intact.
+    #[error("the disk cannot read the store's copy of this chunk ({0})")]
+    Unreadable(io::ErrorKind),
+    /// Another writer is writing the same chunk and epoch.
+    #[error("another writer is writing this chunk")]
+    WriteInProgress,
+    /// A writer announced a length that no chunk can have, or its payload is longer or shorter than announced.
+    #[error("the chunk has another length than announced")]
+    WrongLength,
+    /// The number of checksums does not match the length of the chunk.
+    #[error("the checksums do not fit the chunk")]
+    BadSums,
+    /// A damaged record can only be replaced by its original content, but the new payload has another checksum.
+    #[error("the store's copy of this chunk is damaged, and had other content")]
+    OtherBytes,
+    /// The disk has no space for the chunk.
+    #[error("the disk is full")]
+    Full,
+    /// Writing to the disk failed. Records that were acknowledged earlier are not affected.
+    #[error("the disk refused a write ({0})")]
+    WriteFailed(io::ErrorKind),
+    /// The disk has failed, and the chunk store accepts no more work until the node restarts.
+    #[error("the disk has failed; the node must restart")]
+    Failed,
+    /// The disk does not respond. A record that was being written may still become durable.
+    #[error("the disk does not respond")]
+    Hangs,
+    /// The chunk store was closed, or the node is stopping.
+    #[error("the store is stopping")]
+    Stopping,
+    /// The chunk store belongs to another cluster.
+    #[error("the data directory belongs to another cluster")]
+    WrongCluster,
+    /// Another process has locked the data directory.
+    #[error("another process uses this data directory")]
+    Locked,
+    /// The data directory has segment files (with chunks), but the file `STORE`, which identifies the chunk store, is
+    /// missing or damaged.
+    #[error("the data directory has segments, but its STORE file is missing or damaged; restore it from a backup")]
+    IdentityLost,
+    /// The disk cannot read the file `STORE`, and its copy cannot be used either.
+    #[error("the disk cannot read the file STORE at byte 0, and its copy STORE.copy cannot be used; check the disk")]
+    IdentityUnreadable,
+    /// The disk returns errors for a segment file, and not only because of a few defective sectors.
+    #[error("the disk returns errors for the file {} at byte {}; check the disk", segment::path(.0.segment), .0.offset)]
+    SegmentUnreadable(Position),
+    /// An earlier version of this program has written the data directory, in a format that this version cannot read.
+    #[error("an earlier version of this program has written the data directory, and this version cannot read it")]
+    OldFormat,
+    /// The data directory cannot be read or written.
+    #[error("the data directory cannot be opened ({0})")]
+    OpenFailed(io::ErrorKind),
+    /// A part of the index of chunks is damaged. The next start builds the index again.
+    #[error("the chunk index is damaged; the next start builds it again")]
+    IndexDamaged,
+    /// The index of chunks cannot be read or written.
+    #[error("the chunk index cannot be opened; if it is damaged, remove it; the store rebuilds it")]
+    IndexFailed,
+}
+
+impl StoreError {
+    fn of_write(error: &io::Error) -> StoreError {
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero => StoreError::Full,
+            kind => StoreError::WriteFailed(kind),
+        }
+    }
+}
+
+impl From<StoreError> for Refusal {
+    fn from(error: StoreError) -> Refusal {
+        match error {
+            StoreError::Missing => Refusal::ChunkMissing,
+            StoreError::Damaged => Refusal::ChunkDamaged,
+            StoreError::Unreadable(_) => Refusal::ChunkUnreadable,
+            StoreError::WriteInProgress => Refusal::WriteInProgress,
+            StoreError::WrongLength | StoreError::BadSums => Refusal::Malformed,
+            StoreError::OtherBytes => Refusal::ConflictingContent,
+            StoreError::Full => Refusal::StoreFull,
+            StoreError::Stopping => Refusal::Stopping,
+            StoreError::WrongCluster => Refusal::WrongCluster,
+            StoreError::WriteFailed(_)
+            | StoreError::Failed
+            | StoreError::Hangs
+            | StoreError::Locked
+            | StoreError::IdentityLost
+            | StoreError::IdentityUnreadable
+            | StoreError::SegmentUnreadable(_)
+            | StoreError::OldFormat
+            | StoreError::OpenFailed(_)
+            | StoreError::IndexDamaged
+            | StoreError::IndexFailed => Refusal::StoreFailed,
+        }
+    }
+}
+
+/// Settings of a chunk store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreSettings {
+    /// Bytes that chunks leave free on the file system. `None` means 1 GiB or 5 % of the file system, whichever is
+    /// larger.
+    pub reserve_bytes: Option<u64>,
+    /// Maximum size of a segment file, which contains many chunks, in bytes. A larger chunk gets a larger file of its
+    /// own.
+    pub segment_bytes: u64,
+}
+
+impl Default for StoreSettings {
+    fn default() -> StoreSettings {
+        StoreSettings { reserve_bytes: None, segment_bytes: SEGMENT_BYTES_DEFAULT }
+    }
+}
+
+/// Arguments of [`ChunkStore::open`].
+pub struct OpenStore<'s> {
+    /// Owner of the store's threads and tasks. They end with this scope.
+    pub scope: &'s Scope,
+    /// The data directory of the chunk store.
+    pub disk: Arc<dyn Disk>,
+    /// The key-value store for the index of chunks. It must not contain anything else.
+    pub index: Arc<dyn KeyValue>,
+    /// Source of random numbers, for example for the id of a new store.
+    pub entropy: Entropy,
+    /// Queue for reports of damaged records, which the heartbeats send to the metadata leader.
+    pub reports: ReportOutbox,
+    /// Segment size and reserved disk space of the chunk store.
+    pub settings: StoreSettings,
+}
+
+/// Whether a chunk can be written now or is already stored. Returned by [`ChunkStore::begin_write`].
+#[allow(clippy::large_enum_variant, reason = "it is matched at once; a box would cost an allocation per write")]
+pub enum BeginWrite {
+    /// The chunk can be written with this writer.
+    Write(ChunkWriter),
+    /// The chunk is already stored durably and has this checksum.
+    Held(Digest),
+}
+
+/// A handle to the chunk store, which keeps the chunks of a storage node on its disk. Clones refer to the same store.
+#[derive(Clone)]
+pub struct ChunkStore {
+    shared: Arc<SharedStore>,
+    _tasks: Arc<[OwnedTask<()>; 3]>,
+}
+
+impl ChunkStore {
+    /// Opens a chunk store, or creates one in an empty data directory. Scans the records that were written after the
+    /// last checkpoint of the index. If the index is lost, scans all records.
+    ///
+    /// # Errors
+    /// [`StoreError::Locked`], [`StoreError::IdentityLost`], [`StoreError::IdentityUnreadable`],
+    /// [`StoreError::SegmentUnreadable`], [`StoreError::OldFormat`], [`StoreError::OpenFailed`],
+    /// [`StoreError::IndexDamaged`], [`StoreError::IndexFailed`].
+    pub async fn open(open: OpenStore<'_>) -> Result<ChunkStore, StoreError> {
+        let OpenStore { scope, disk, index, entropy, reports, settings } = open;
+        let (fresh, sequence) = (recovery::draw_owner(&entropy), entropy.number());
+        let (owned, now) = (scope.clone(), Instant::now());
+        let work = move || {
+            let recovered = recovery::recover(&owned, &disk, index, fresh, reports);
+            if recovered.as_ref().is_err_and(|error| *error == StoreError::IndexDamaged) {
+                index::note_index_damage(&*disk)?;
+            }
+            let recovered = recovered?;
+            Ok(Arc::new(SharedStore::new(owned, disk, recovered, settings, sequence, now)))
+        };
+        let shared = scope_blocking(scope, work).await?;
+        let housekeeping = scope.spawn(keep_house(Arc::downgrade(&shared))).owned();
+        let compacting = scope.spawn(compaction::compact(Arc::downgrade(&shared))).owned();
+        let watching = scope.spawn(hang::watch(Arc::downgrade(&shared))).owned();
+        Ok(ChunkStore { shared, _tasks: Arc::new([housekeeping, compacting, watching]) })
+    }
+
+    /// Starts to write a chunk of `length` bytes, unless the chunk is already stored. `epoch` is the current epoch of
+    /// the chunk's group; each new assignment of storage nodes starts an epoch.
+    ///
+    /// # Errors
+    /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`], [`StoreError::WrongLength`] if a chunk
+    /// cannot have this length.
+    pub async fn begin_write(&self, chunk: ChunkId, epoch: Epoch, length: u32) -> Result<BeginWrite, StoreError> {
+        self.shared.check()?;
+        if self.shared.is_hanging() {
+            return Err(StoreError::Hangs);
+        }
+        if !(1..=CHUNK_BYTES_MAX).contains(&length) {
+            return Err(StoreError::WrongLength);
+        }
+        let key = RecordKey { chunk, epoch };
+        let claim = self.shared.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
+        let (shared, now) = (self.shared.clone(), Instant::now());
+        match shared.try_begin(claim, length, now) {
+            Ok(writer) => writer.map(BeginWrite::Write),
+            Err(claim) => {
+                let begun = scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now));
+                self.shared.unless_hanging(begun).await?
+            }
+        }
+    }
+
+    /// Opens a chunk for reading. `epoch` must be the one in which the chunk was written; each new assignment of
+    /// storage nodes starts an epoch.
+    ///
+    /// # Errors
+    /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
+    pub async fn read(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
+        match ChunkReader::open_cached(&self.shared, RecordKey { chunk, epoch }) {
+            Some(reader) => Ok(reader),
+            None => self.read_cold(chunk, epoch).await,
+        }
+    }
+
+    /// Like [`ChunkStore::read`], for a chunk that is probably not in memory. Always uses a worker thread.
+    ///
+    /// # Errors
+    /// Those of [`ChunkStore::read`].
+    pub async fn read_cold(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
+        if self.shared.closed.load(Ordering::Acquire) {
+            return Err(StoreError::Stopping);
+        }
+        let shared = self.shared.clone();
+        scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, RecordKey { chunk, epoch })).await
+    }
+
+    /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those
+    /// that are known to be damaged. Reads only the index.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
+        self.shared.check()?;
+        let shared = self.shared.clone();
+        scope_blocking(&self.shared.scope, move || shared.held(blob, group, epoch)).await
+    }
+
+    /// Returns true if the stored record of this chunk and epoch is known to be damaged.
+    #[must_use]
+    pub fn is_damaged(&self, chunk: ChunkId, epoch: Epoch) -> bool {
+        self.shared.damaged.contains_key(&RecordKey { chunk, epoch })
+    }
+
+    /// Returns the random id that this chunk store got when its data directory was created.
+    #[must_use]
+    pub fn id(&self) -> StoreId {
+        self.shared.owner.store
+    }
+
+    /// Returns the cluster that this chunk store belongs to, or `None` if the store has not joined one.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterIdentity> {
+        self.shared.membership.lock().map(|membership| membership.cluster)
+    }
+
+    /// Returns the key with which the node checks tokens, or `None` if the store has not joined a cluster.
+    #[must_use]
+    pub fn key(&self) -> Option<StoreKey> {
+        self.shared.membership.lock().map(|membership| membership.key)
+    }
+
+    /// Records on disk to which cluster this chunk store belongs. Later, only the history of the cluster's metadata and
+    /// the key can change, after a recovery. They are in effect even if the disk is full.
+    ///
+    /// # Errors
+    /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors if the store is
+    /// stopping or cannot write to its disk.
+    pub async fn join(&self, joined: StoreMembership) -> Result<(), StoreError> {
+        self.shared.check()?;
+        let shared = self.shared.clone();
+        let save = move || {
+            let present = *shared.membership.lock();
+            match present {
+                Some(present) if present == joined => return Ok(()),
+                Some(StoreMembership { cluster, .. })
+                    if cluster != joined.cluster && !joined.cluster.replaces(&cluster) =>
+                {
+                    return Err(StoreError::WrongCluster);
+                }
+                _ => {}
+            }
+            let identity = Identity { owner: shared.owner, membership: Some(joined) };
+            let saved = identity.save(&*shared.disk).map_err(|error| StoreError::of_write(&error));
+            if saved.is_ok() || present.is_some() {
+                *shared.membership.lock() = Some(joined);
+            }
+            saved
+        };
+        self.shared.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// Returns the name of each worker thread of the chunk store, and the number of jobs that wait for that thread.
+    #[must_use]
+    pub fn queues(&self) -> [(&'static str, usize); 2] {
+        [("chunk-writes", self.shared.writes.waiting()), ("chunk-flushes", self.shared.flushes.waiting())]
+    }
+
+    /// Returns the chunk store's load: its disk space, chunks, reads and writes. Does not access the disk.
+    #[must_use]
+    pub fn load(&self) -> StorageLoad {
+        self.shared.load()
+    }
+
+    /// Returns true if the disk has failed. The chunk store then accepts no more work.
+    #[must_use]
+    pub fn is_failed(&self) -> bool {
+        self.shared.is_failed()
+    }
+
+    /// Waits until the disk of the chunk store fails. Never returns otherwise.
+    pub async fn failed(&self) {
+        let mut failed = self.shared.failed.subscribe();
+        // This cannot fail, because `self` holds the sender.
+        let _ = failed.wait_for(|failed| *failed).await;
+    }
+
+    /// Closes the chunk store: completes writes for which [`ChunkWriter::seal`] was already called, saves the index and
+    /// unlocks the data directory. Other writes are abandoned. Does nothing if the store is already closed.
+    pub async fn close(&self) {
+        if self.shared.closed.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        self.shared.sealed.idle().await;
+        let shared = self.shared.clone();
+        let _ = self.shared.writes.run(move || shared.writes_closed.store(true, Ordering::Release)).await;
+        let shared = self.shared.clone();
+        let _ = self.shared.flushes.run(move || shared.finish()).await;
+    }
+}
+
+/// Background task of a chunk store: regularly updates the known free disk space, and saves a checkpoint of the index
+/// when one is due.
+async fn keep_house(shared: Weak<SharedStore>) {
+    let mut saved = Instant::now();
+    loop {
+        tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
+        let Some(shared) = shared.upgrade() else { return };
+        let now = Instant::now();
+        let looking = shared.clone();
+        let _ = shared.scope.blocking(move || looking.look_at_space(now)).await;
+        let unsaved = shared.unsaved_bytes.load(Ordering::Acquire);
+        let has_changed = unsaved > 0 || shared.may_have_empty_segments.load(Ordering::Acquire);
+        if unsaved >= CHECKPOINT_BYTES || has_changed && now.saturating_duration_since(saved) >= CHECKPOINT_INTERVAL {
+            let saving = shared.clone();
+            let outcome = shared.flushes.run(move || saving.save_checkpoint()).await;
+            if outcome != Ok(Ok(())) {
+                return;
+            }
+            saved = now;
+        }
+    }
+}
+
+async fn scope_blocking<T: Send + 'static>(
+    scope: &Scope,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    scope.blocking(work).await.unwrap_or(Err(StoreError::Stopping))
+}

@@ -1,0 +1,96 @@
+//! The records that are known to be damaged.
+//!
+//! A damaged record is not reported as stored, is reported to the metadata leader as damaged, and can be replaced by
+//! the same content.
+//!
+//! The list is in memory only. After a restart, the next read of a damaged record finds the damage again. Records that
+//! a start finds damaged can be in this list only, and not in the index.
+
+use super::index::Location;
+use super::lost::ShortSegments;
+use super::record::RecordKey;
+use crate::report_outbox::ReportOutbox;
+use dfs_core::wire::membership::Report;
+use dfs_transport::lock::Mutex;
+use std::collections::BTreeMap;
+
+/// Maximum number of records in [`DamagedRecords`], which then takes a few MiB. Reads still detect further damaged
+/// records, but do not report them to the metadata leader.
+const REMEMBERED_MAX: usize = 65_536;
+
+/// The records (stored chunks) of one chunk store that are known to be damaged.
+pub struct DamagedRecords {
+    /// The key and the sequence number of each damaged record. A record that replaces it has another sequence number.
+    records: Mutex<BTreeMap<RecordKey, u64>>,
+    /// Lost records count as damaged. There can be too many for the list, so the inventory reports them.
+    pub(super) short_segments: ShortSegments,
+    pub(super) reports: ReportOutbox,
+}
+
+impl DamagedRecords {
+    /// Creates an empty list. Damaged records are reported through `reports`.
+    #[must_use]
+    pub fn new(reports: ReportOutbox) -> DamagedRecords {
+        DamagedRecords { records: Mutex::default(), short_segments: ShortSegments::default(), reports }
+    }
+
+    /// Adds the damaged record with this key and sequence number to the list and reports it, unless the list has it
+    /// already. Returns true if the record was added.
+    pub fn add(&self, key: RecordKey, sequence: u64) -> bool {
+        let mut records = self.records.lock();
+        let has_room = records.len() < REMEMBERED_MAX || records.contains_key(&key);
+        let is_new = has_room && records.insert(key, sequence) != Some(sequence);
+        drop(records);
+        let is_reported = is_new && self.reports.add(Report::Damaged { chunk: key.chunk, epoch: key.epoch });
+        if is_new && !is_reported {
+            // The next read finds the damage again, and reports it.
+            self.remove(&key);
+        }
+        is_reported
+    }
+
+    /// Returns true if the record at this location is known to be damaged.
+    #[must_use]
+    pub fn contains(&self, key: &RecordKey, location: &Location) -> bool {
+        self.short_segments.has_lost(location) || self.records.lock().get(key) == Some(&location.sequence)
+    }
+
+    /// Returns true if a record with this key is known to be damaged and was not replaced.
+    #[must_use]
+    pub fn contains_key(&self, key: &RecordKey) -> bool {
+        self.records.lock().contains_key(key)
+    }
+
+    /// Removes the damaged record with this key from the list, because it was replaced or reads well again. Returns true
+    /// if the list had it.
+    pub fn remove(&self, key: &RecordKey) -> bool {
+        self.records.lock().remove(key).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk_store::conformance::chunk;
+    use dfs_core::id::Epoch;
+
+    #[test]
+    fn one_thread_finds_damage_while_another_sends_the_reports() {
+        const RECORDS: u32 = 20_000;
+        let damaged = DamagedRecords::new(ReportOutbox::default());
+        let is_obsolete = |report: &Report| match *report {
+            Report::Damaged { chunk, epoch } => !damaged.contains_key(&RecordKey { chunk, epoch }),
+            _ => false,
+        };
+        let add = |number| damaged.add(RecordKey { chunk: chunk(0), epoch: Epoch(number) }, 1);
+        std::thread::scope(|threads| {
+            let (finding, mut sent) = (threads.spawn(|| assert!((0..RECORDS).all(add))), 0);
+            while !finding.is_finished() || !damaged.reports.is_empty() {
+                let taken = u32::try_from(damaged.reports.batch(is_obsolete).len()).unwrap();
+                damaged.reports.acknowledge(taken);
+                sent += taken;
+            }
+            assert_eq!(sent, RECORDS);
+        });
+    }
+}

@@ -1,0 +1,181 @@
+//! The file `STORE`, which identifies a data directory.
+//!
+//! The file is replaced atomically: the new content is written to another file, synced, and renamed. `STORE.copy` has the
+//! same content, and is used if `STORE` is damaged or the disk cannot read it. A directory that has segments but no valid
+//! identity is refused, so that a store never gets a new identity for its old data.
+//!
+//! | bytes | |
+//! |---|---|
+//! | 0..8 | magic `DFS-STO\n` |
+//! | 8..12 | format version |
+//! | 12..16 | 1 if there is a cluster id |
+//! | 16..32 | store id |
+//! | 32..48 | store mark, a secret random number that records repeat |
+//! | 48..64 | cluster id |
+//! | 64..72 | history of the cluster's metadata |
+//! | 72..104 | the key with which the node checks tokens |
+//! | 104..108 | CRC32C of all bytes before |
+
+use super::record::{Owner, PAGE_BYTES, u32_at, u64_at, u128_at};
+use crate::disk::{Disk, try_read, unreadable};
+use dfs_core::checksum::crc32c;
+use dfs_core::id::{ClusterId, ClusterIdentity, History, StoreId};
+use dfs_core::token::StoreKey;
+use std::io;
+
+const PATH: &str = "STORE";
+const COPY_PATH: &str = "STORE.copy";
+const NEW_PATH: &str = "STORE.new";
+const MAGIC: [u8; 8] = *b"DFS-STO\n";
+const VERSION: u32 = 3;
+const BYTES: usize = 108;
+
+/// The cluster that a chunk store belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreMembership {
+    /// The id of the cluster, and the history of its metadata.
+    pub cluster: ClusterIdentity,
+    /// The key with which the node checks tokens.
+    pub key: StoreKey,
+}
+
+/// The content of the file `STORE`, which identifies the chunk store in a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The store's id, and a secret random number. Every record repeats both, to show that it belongs to this store.
+    pub owner: Owner,
+    /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
+    pub membership: Option<StoreMembership>,
+}
+
+impl Identity {
+    /// Reads the file `STORE`, or its copy if `STORE` is damaged or unreadable. Returns `None` if `STORE` does not exist.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if both files are damaged, [`io::ErrorKind::Unsupported`] if another version of this
+    /// program has written them in another format.
+    pub fn load(disk: &dyn Disk) -> io::Result<Option<Identity>> {
+        read(disk, PATH).or_else(|error| match read(disk, COPY_PATH) {
+            Ok(Some(identity)) => Ok(Some(identity)),
+            _ => Err(error),
+        })
+    }
+
+    /// Writes this identity to the file `STORE` and its copy, each atomically and durably.
+    pub fn save(&self, disk: &dyn Disk) -> io::Result<()> {
+        self.write(disk, PATH)?;
+        self.write(disk, COPY_PATH)
+    }
+
+    /// Writes `STORE` and its copy again where they differ from this identity. If that fails, the next start tries again.
+    pub fn restore_files(&self, disk: &dyn Disk) {
+        for path in [PATH, COPY_PATH] {
+            let found = read(disk, path);
+            if let Err(error) = &found {
+                tracing::error!(path, %error, "a file that identifies the store is damaged, and is written again");
+            }
+            if !matches!(found, Ok(Some(found)) if found == *self)
+                && let Err(error) = self.write(disk, path)
+            {
+                tracing::warn!(path, %error, "cannot write a file that identifies the store");
+            }
+        }
+    }
+
+    fn write(&self, disk: &dyn Disk, path: &str) -> io::Result<()> {
+        let file = disk.open(NEW_PATH, true)?;
+        file.set_length(0)?;
+        file.write_at(0, &[io::IoSlice::new(&self.encode())])?;
+        file.sync_data()?;
+        disk.rename(NEW_PATH, path)?;
+        disk.sync_directory("")
+    }
+
+    fn encode(&self) -> [u8; BYTES] {
+        let mut bytes = [0; BYTES];
+        let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
+        put(0, &MAGIC);
+        put(8, &VERSION.to_le_bytes());
+        put(12, &u32::from(self.membership.is_some()).to_le_bytes());
+        put(16, &self.owner.store.0.to_le_bytes());
+        put(32, &self.owner.mark.to_le_bytes());
+        if let Some(StoreMembership { cluster, key }) = &self.membership {
+            put(48, &cluster.id.0.to_le_bytes());
+            put(64, &cluster.history.0.to_le_bytes());
+            put(72, &key.0);
+        }
+        let crc = crc32c(&bytes[..104]);
+        bytes[104..].copy_from_slice(&crc.to_le_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Identity> {
+        let whole = bytes.len() == BYTES
+            && bytes[..8] == MAGIC
+            && crc32c(&bytes[..104]) == u32_at(bytes, 104)
+            && u32_at(bytes, 8) == VERSION;
+        let membership = || {
+            let cluster = ClusterIdentity { id: ClusterId(u128_at(bytes, 48)), history: History(u64_at(bytes, 64)) };
+            Some(StoreMembership { cluster, key: StoreKey(bytes[72..104].try_into().ok()?) })
+        };
+        whole.then(|| Identity {
+            owner: Owner { store: StoreId(u128_at(bytes, 16)), mark: u128_at(bytes, 32) },
+            membership: (u32_at(bytes, 12) == 1).then(membership).flatten(),
+        })
+    }
+}
+
+fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
+    let file = match disk.open(path, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let mut bytes = [0; BYTES + 1];
+    let length = try_read(&*file, 0, &mut bytes)?.ok_or_else(unreadable)?;
+    let bytes = &bytes[..length];
+    if length >= 12 && bytes[..8] == MAGIC && (1..VERSION).contains(&u32_at(bytes, 8)) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    Identity::decode(bytes).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Returns true if the disk can still read `STORE` or its copy. Otherwise, not a sector is defective but the whole disk.
+pub fn is_readable(disk: &dyn Disk) -> bool {
+    [PATH, COPY_PATH].into_iter().any(|path| {
+        disk.open(path, false).is_ok_and(|file| {
+            // The cache of the operating system can still have the file.
+            file.drop_cached(0, PAGE_BYTES);
+            matches!(try_read(&*file, 0, &mut [0; BYTES]), Ok(Some(_)))
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn an_identity_survives_its_encoding(store: u128, mark: u128, cluster: Option<(u128, u64)>, key: [u8; 32]) {
+            let cluster = cluster.map(|(id, history)| ClusterIdentity { id: ClusterId(id), history: History(history) });
+            let membership = cluster.map(|cluster| StoreMembership { cluster, key: StoreKey(key) });
+            let identity = Identity { owner: Owner { store: StoreId(store), mark }, membership };
+            prop_assert_eq!(Identity::decode(&identity.encode()), Some(identity));
+        }
+
+        #[test]
+        fn arbitrary_bytes_are_no_identity(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+            prop_assert_eq!(Identity::decode(&bytes), None);
+        }
+
+        #[test]
+        fn a_flipped_bit_is_noticed(bit in 0..BYTES * 8) {
+            let owner = Owner { store: StoreId(7), mark: 8 };
+            let membership = StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([7; 32]) };
+        let mut bytes = Identity { owner, membership: Some(membership) }.encode();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(Identity::decode(&bytes), None);
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! The index of chunk records: finds the record of a chunk and epoch.
+//!
+//! The index is a cache in a key-value store. A *checkpoint* is a position in the segments: the persisted index has
+//! every sealed record before that position, and a start scans only the records after it. An index without a checkpoint
+//! of this store is rebuilt from the segments. The totals, and the bytes that are used in each segment, change in the same
+//! batch as the records, so that all agree after a crash.
+//!
+//! All methods block the thread, except [`ChunkIndex::get_cached`].
+
+mod segment_use;
+
+use super::newest::NewestRecords;
+use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_at};
+use crate::disk::Disk;
+use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
+use dfs_core::checksum::Digest;
+use dfs_core::id::{BlobId, ChunkId, ChunkIndex as Index, Epoch, FileId, StoreId};
+use dfs_core::token::SignedPosition;
+use dfs_core::wire;
+use dfs_transport::lock::Mutex;
+use segment_use::UseChanges;
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Format version of the index's keys and values. An index with another version is rebuilt.
+const FORM: u32 = 5;
+const CHECKPOINT_KEY: [u8; 1] = [0];
+const TOTALS_KEY: [u8; 1] = [1];
+const RECORD_TABLE: u8 = 2;
+const HOLE_TABLE: u8 = 3;
+const FREED_KEY: [u8; 1] = [4];
+const SCRUBBED_KEY: [u8; 1] = [5];
+const SEGMENT_TABLE: u8 = 6;
+const LOG_POSITION_KEY: [u8; 1] = [16];
+const KEY_BYTES: usize = 25;
+const LOCATION_BYTES: usize = 68;
+
+/// The name of a file that exists if a part of the index could not be read. The next start then builds the index again.
+const DAMAGED_PATH: &str = "INDEX-DAMAGED";
+
+/// Notes that the index is damaged.
+pub fn note_index_damage(disk: &dyn Disk) -> io::Result<()> {
+    disk.open(DAMAGED_PATH, true)?;
+    disk.sync_directory("")
+}
+
+/// Returns true if an earlier process has found damage in the index. The caller then replaces the index, and calls
+/// [`forget_index_damage`].
+pub fn is_index_damaged(disk: &dyn Disk) -> io::Result<bool> {
+    match disk.open(DAMAGED_PATH, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+/// Records that a damaged index was replaced.
+pub fn forget_index_damage(disk: &dyn Disk) -> io::Result<()> {
+    disk.remove(DAMAGED_PATH)?;
+    disk.sync_directory("")
+}
+
+/// What the index stores about a record (a chunk in a segment file): its position, and copies of some of its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    /// Position at which the record starts.
+    pub position: Position,
+    /// Offsets and lengths of the parts of the record.
+    pub layout: Layout,
+    /// The sequence number of the record. If the chunk is written again, the new record has another one.
+    pub sequence: u64,
+    /// The checksum of the whole chunk.
+    pub checksum: Digest,
+}
+
+impl Location {
+    /// Returns the offset in the segment file after the trailer of the record. Only padding follows.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.position.offset + self.layout.trailer_offset() + self.layout.trailer_bytes() as u64
+    }
+}
+
+/// A record, as the index describes it. It can be a hole: removed from the index, while its space may not be free yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexedRecord {
+    /// The chunk and the epoch of the record.
+    pub key: RecordKey,
+    /// The place of the record.
+    pub location: Location,
+}
+
+/// The number and size of all records in a chunk store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Number of chunks in the store.
+    pub chunks: u64,
+    /// Total size of all records in bytes, including headers and padding.
+    pub bytes: u64,
+    /// The number after the last segment file that ever had a record. Later files must not get these numbers, also if a
+    /// file was lost.
+    pub next_segment: u32,
+}
+
+impl Totals {
+    /// Adds a record to the totals.
+    pub fn add(&mut self, position: Position, layout: &Layout) {
+        self.chunks += 1;
+        self.bytes += layout.record_length;
+        self.next_segment = self.next_segment.max(position.segment + 1);
+    }
+
+    /// Subtracts a record with this layout from the totals.
+    pub fn subtract(&mut self, layout: &Layout) {
+        self.chunks = self.chunks.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(layout.record_length);
+    }
+}
+
+/// The index of a chunk store: finds the place in the segment files where a chunk is stored.
+pub struct ChunkIndex {
+    store: StoreId,
+    pairs: Arc<dyn KeyValue>,
+    /// Changes just after `pairs`. `None` during recovery.
+    newest: Option<Mutex<NewestRecords>>,
+}
+
+impl ChunkIndex {
+    /// Creates the index of the chunk store `store` on the key-value store `pairs`.
+    #[must_use]
+    pub fn new(store: StoreId, pairs: Arc<dyn KeyValue>) -> ChunkIndex {
+        ChunkIndex { store, pairs, newest: None }
+    }
+
+    /// Keeps the newest records in memory from now on. Without a readable end of the index, it keeps none.
+    #[must_use]
+    pub fn with_cache(self) -> ChunkIndex {
+        let last = self.last().inspect_err(|error| tracing::warn!(%error, "cannot read the end of the chunk index"));
+        ChunkIndex { newest: last.ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
+    }
+
+    /// Returns what [`ChunkIndex::get`] would, or `None` if that may need the disk. The result may be outdated while the record
+    /// is being written or deleted.
+    pub fn get_cached(&self, key: &RecordKey) -> Option<Option<Location>> {
+        self.newest.as_ref()?.lock().get(key)
+    }
+
+    /// Returns the location of the record with this key, or `None` if the index has no such record.
+    pub fn get(&self, key: &RecordKey) -> Result<Option<Location>, KeyValueError> {
+        self.pairs.get(&encode_key(key))?.map(|value| decode_location(&value)).transpose()
+    }
+
+    /// Returns up to `limit` records of a blob, ordered by key, beginning after the key `after`.
+    pub fn records_of(
+        &self,
+        blob: BlobId,
+        after: Option<RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<IndexedRecord>, KeyValueError> {
+        let bound = |index, epoch| encode_key(&RecordKey { chunk: ChunkId { blob, index }, epoch });
+        let (first, last) = (bound(Index(0), Epoch(0)), bound(Index(u32::MAX), Epoch(u32::MAX)));
+        let after = after.map(|after| encode_key(&after));
+        let start = after.as_ref().map_or(Bound::Included(&first[..]), |after| Bound::Excluded(&after[..]));
+        self.scan(start, Bound::Included(&last), limit)
+    }
+
+    /// Returns up to `limit` records, ordered by key, beginning after the key `after`.
+    pub fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<IndexedRecord>, KeyValueError> {
+        let after = after.map(|after| encode_key(&after));
+        let start = after.as_ref().map_or(Bound::Included(&[RECORD_TABLE][..]), |after| Bound::Excluded(&after[..]));
+        self.scan(start, Bound::Excluded(&[RECORD_TABLE + 1]), limit)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Vec<IndexedRecord>, KeyValueError> {
+        let record =
+            |(key, value): &Pair| Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(value)? });
+        self.pairs.scan(start, end, limit)?.iter().map(record).collect()
+    }
+
+    /// Returns the highest key of all records.
+    pub fn last(&self) -> Result<Option<RecordKey>, KeyValueError> {
+        let last = self.pairs.last(Bound::Included(&[RECORD_TABLE]), Bound::Excluded(&[RECORD_TABLE + 1]))?;
+        last.map(|(key, _)| decode_key(&key)).transpose()
+    }
+
+    /// Returns the key that was saved with [`ChunkIndex::save_scrubbed`].
+    pub fn scrubbed(&self) -> Result<Option<RecordKey>, KeyValueError> {
+        self.pairs.get(&SCRUBBED_KEY)?.filter(|key| !key.is_empty()).map(|key| decode_key(&key)).transpose()
+    }
+
+    /// Saves the key of the last record that scrubbing has read. `None` means that it begins anew.
+    pub fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(SCRUBBED_KEY, last.map_or(Vec::new(), |last| encode_key(&last).to_vec()));
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Adds records to the index and sets its totals, all atomically. `replaced` are the earlier records of the same
+    /// chunks; they become holes. The changes survive the end of the process, but not a power failure.
+    pub fn commit(
+        &self,
+        records: impl IntoIterator<Item = (RecordKey, Location)>,
+        replaced: &[IndexedRecord],
+        totals: &Totals,
+    ) -> Result<(), KeyValueError> {
+        let (mut batch, mut uses) = (Batch::new(), UseChanges::default());
+        let records: Vec<_> = records.into_iter().collect();
+        for (key, location) in &records {
+            batch.put(encode_key(key), encode_location(location));
+            uses.add(location);
+        }
+        replaced.iter().for_each(|record| uses.subtract(&record.location));
+        put_holes(&mut batch, replaced);
+        self.put_uses(&mut batch, uses)?;
+        put_totals(&mut batch, totals);
+        self.pairs.commit(batch, Durability::Buffered)?;
+        if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
+            records.into_iter().for_each(|(key, location)| newest.insert(key, location));
+        }
+        Ok(())
+    }
+
+    /// Adds holes that were never in the index, because a start has found that their records cannot be used.
+    pub fn add_holes(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        put_holes(&mut batch, holes);
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Removes records from the index, which become holes, and sets the totals, all atomically. The changes survive a
+    /// power failure.
+    pub fn remove(&self, records: &[IndexedRecord], totals: &Totals) -> Result<(), KeyValueError> {
+        let (mut batch, mut uses) = (Batch::new(), UseChanges::default());
+        for IndexedRecord { key, location } in records {
+            batch.delete(encode_key(key));
+            uses.subtract(location);
+        }
+        put_holes(&mut batch, records);
+        self.put_uses(&mut batch, uses)?;
+        put_totals(&mut batch, totals);
+        self.pairs.commit(batch, Durability::Synced)?;
+        if let Some(mut newest) = self.newest.as_ref().map(Mutex::lock) {
+            records.iter().for_each(|record| newest.remove(&record.key));
+        }
+        Ok(())
+    }
+
+    /// Returns all holes.
+    pub fn holes(&self) -> Result<Vec<IndexedRecord>, KeyValueError> {
+        let pairs = self.pairs.scan(Bound::Included(&[HOLE_TABLE]), Bound::Excluded(&[HOLE_TABLE + 1]), usize::MAX)?;
+        pairs.iter().map(|(_, value)| decode_hole(value)).collect()
+    }
+
+    /// Removes holes whose space is free.
+    pub fn forget(&self, holes: &[IndexedRecord]) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        holes.iter().for_each(|hole| batch.delete(hole_key(hole)));
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Returns the number that was saved with [`ChunkIndex::save_freed`], or zero.
+    pub fn freed(&self) -> Result<u64, KeyValueError> {
+        match self.pairs.get(&FREED_KEY)? {
+            None => Ok(0),
+            Some(value) if value.len() == 8 => Ok(u64_at(&value, 0)),
+            Some(_) => Err(damaged()),
+        }
+    }
+
+    /// Saves how many entries of the metadata's list of freed blobs this store has deleted. A power failure can restore an
+    /// earlier number.
+    pub fn save_freed(&self, before: u64) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(FREED_KEY, before.to_le_bytes());
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Returns the position that was saved with [`ChunkIndex::save_log_position`], if any.
+    pub fn log_position(&self) -> Result<Option<SignedPosition>, KeyValueError> {
+        self.pairs.get(&LOG_POSITION_KEY)?.map(|value| wire::decode(&value).map_err(|_| damaged())).transpose()
+    }
+
+    /// Durably saves the newest known position of the metadata.
+    pub fn save_log_position(&self, position: SignedPosition) -> Result<(), KeyValueError> {
+        let mut batch = Batch::new();
+        batch.put(LOG_POSITION_KEY, wire::encode(&position));
+        self.pairs.commit(batch, Durability::Synced)
+    }
+
+    /// Returns the number and size of all records in the chunk store.
+    pub fn totals(&self) -> Result<Totals, KeyValueError> {
+        match self.pairs.get(&TOTALS_KEY)? {
+            None => Ok(Totals::default()),
+            Some(value) if value.len() == 20 => {
+                Ok(Totals { chunks: u64_at(&value, 0), bytes: u64_at(&value, 8), next_segment: u32_at(&value, 16) })
+            }
+            Some(_) => Err(damaged()),
+        }
+    }
+
+    /// Returns the last checkpoint: the index contains all records before this position. Returns `None` if there is no
+    /// checkpoint, or if it belongs to another store or has another format version.
+    pub fn checkpoint(&self) -> Result<Option<Position>, KeyValueError> {
+        let Some(value) = self.pairs.get(&CHECKPOINT_KEY)? else { return Ok(None) };
+        let ours = value.len() == 32 && u32_at(&value, 0) == FORM && u128_at(&value, 4) == self.store.0;
+        Ok(ours.then(|| Position { segment: u32_at(&value, 20), offset: u64_at(&value, 24) }))
+    }
+
+    /// Makes all earlier changes of the index durable, then saves `position` as its checkpoint. The caller guarantees
+    /// that the index contains all records before this position.
+    pub fn save_checkpoint(&self, position: Position) -> Result<(), KeyValueError> {
+        self.pairs.persist()?;
+        let mut value = Vec::with_capacity(32);
+        value.extend_from_slice(&FORM.to_le_bytes());
+        value.extend_from_slice(&self.store.0.to_le_bytes());
+        value.extend_from_slice(&position.segment.to_le_bytes());
+        value.extend_from_slice(&position.offset.to_le_bytes());
+        let mut batch = Batch::new();
+        batch.put(CHECKPOINT_KEY, value);
+        self.pairs.commit(batch, Durability::Buffered)
+    }
+
+    /// Deletes the whole index. The checkpoint is deleted first, so that a crash does not leave a partial index that
+    /// looks complete.
+    pub fn clear(&self) -> Result<(), KeyValueError> {
+        assert!(self.newest.is_none(), "only recovery clears the index");
+        for page in key_value::pages(&*self.pairs, Bound::Unbounded, Bound::Unbounded) {
+            let mut batch = Batch::new();
+            page?.into_iter().for_each(|(key, _)| batch.delete(key));
+            self.pairs.commit(batch, Durability::Synced)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the keys of all records in the chunk index that is stored in the key-value store `view`.
+pub fn indexed(view: &dyn KeyValueView) -> Result<BTreeSet<RecordKey>, KeyValueError> {
+    let mut keys = BTreeSet::new();
+    for page in key_value::pages(view, Bound::Included(&[RECORD_TABLE]), Bound::Excluded(&[RECORD_TABLE + 1])) {
+        for (key, _) in page? {
+            keys.insert(decode_key(&key)?);
+        }
+    }
+    Ok(keys)
+}
+
+fn damaged() -> KeyValueError {
+    KeyValueError::Damaged("a value of the chunk index is malformed".into())
+}
+
+fn put_totals(batch: &mut Batch, totals: &Totals) {
+    let Totals { chunks, bytes, next_segment } = totals;
+    batch.put(TOTALS_KEY, [&chunks.to_le_bytes()[..], &bytes.to_le_bytes(), &next_segment.to_le_bytes()].concat());
+}
+
+fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {
+    for hole in holes {
+        batch.put(hole_key(hole), [&encode_key(&hole.key)[..], &encode_location(&hole.location)].concat());
+    }
+}
+
+/// Returns the key of a hole. No two records ever have the same position.
+fn hole_key(hole: &IndexedRecord) -> Vec<u8> {
+    let Position { segment, offset } = hole.location.position;
+    [&[HOLE_TABLE][..], &segment.to_be_bytes(), &offset.to_be_bytes()].concat()
+}
+
+fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
+    let (key, location) = value.split_at_checked(KEY_BYTES).ok_or_else(damaged)?;
+    Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(location)? })
+}
+
+/// Encodes the key as big endian, so that records are ordered by file, random number, chunk and epoch.
+fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
+    let mut bytes = [RECORD_TABLE; KEY_BYTES];
+    bytes[1..9].copy_from_slice(&key.chunk.blob.file.0.to_be_bytes());
+    bytes[9..17].copy_from_slice(&key.chunk.blob.random.to_be_bytes());
+    bytes[17..21].copy_from_slice(&key.chunk.index.0.to_be_bytes());
+    bytes[21..].copy_from_slice(&key.epoch.0.to_be_bytes());
+    bytes
+}
+
+fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
+    let bytes: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| damaged())?;
+    let long = |at| u64::from_be_bytes(array_at(&bytes, at));
+    let short = |at| u32::from_be_bytes(array_at(&bytes, at));
+    let blob = BlobId { file: FileId(long(1)), random: long(9) };
+    Ok(RecordKey { chunk: ChunkId { blob, index: Index(short(17)) }, epoch: Epoch(short(21)) })
+}
+
+fn encode_location(location: &Location) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(LOCATION_BYTES);
+    bytes.extend_from_slice(&location.position.segment.to_le_bytes());
+    bytes.extend_from_slice(&location.position.offset.to_le_bytes());
+    bytes.extend_from_slice(&location.layout.payload_length.to_le_bytes());
+    bytes.extend_from_slice(&location.layout.payload_offset.to_le_bytes());
+    bytes.extend_from_slice(&location.layout.record_length.to_le_bytes());
+    bytes.extend_from_slice(&location.sequence.to_le_bytes());
+    bytes.extend_from_slice(&location.checksum.0);
+    bytes
+}
+
+fn decode_location(value: &[u8]) -> Result<Location, KeyValueError> {
+    if value.len() != LOCATION_BYTES {
+        return Err(damaged());
+    }
+    let location = Location {
+        position: Position { segment: u32_at(value, 0), offset: u64_at(value, 4) },
+        layout: Layout {
+            payload_length: u32_at(value, 12),
+            payload_offset: u32_at(value, 16),
+            record_length: u64_at(value, 20),
+        },
+        sequence: u64_at(value, 28),
+        checksum: Digest(array_at(value, 36)),
+    };
+    location.layout.is_possible().then_some(location).ok_or_else(damaged)
+}

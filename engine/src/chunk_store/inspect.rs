@@ -1,0 +1,176 @@
+//! Reads the records of a data directory from its segment files, even if its chunk store is running, damaged or
+//! stopped.
+//!
+//! This module is for consistency checks. It does not use the index, which is only a cache (see [`indexed`]), and does
+//! not change or lock anything. Unlike recovery, it also compares payload with its SHA-256 checksums. All functions
+//! block the thread.
+
+pub use super::index::indexed;
+pub use super::record::{Owner, Position, RecordKey};
+pub use super::segment::path as segment_path;
+
+use super::identity::Identity;
+use super::record::{Header, Trailer};
+use super::scan::{Condition, Scan, Seen};
+use super::segment::{DIRECTORY, Segments};
+use crate::disk::{Disk, DiskFile};
+use dfs_core::checksum::{ChunkHasher, Digest};
+use dfs_core::id::ClusterIdentity;
+use std::io;
+
+/// Maximum number of payload bytes that are read from a segment file at once.
+const WINDOW_BYTES: usize = 1024 * 1024;
+
+/// The chunk store and the cluster that a data directory belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreOwner {
+    /// The store's id, and a secret random number. Every record repeats both, to show that it belongs to this store.
+    pub owner: Owner,
+    /// The cluster that the chunk store belongs to, or `None` if the store has not joined one.
+    pub cluster: Option<ClusterIdentity>,
+}
+
+/// A record with a valid header, as found in a segment file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredRecord {
+    /// The chunk, and the epoch in which it was written. Each new assignment of storage nodes starts an epoch.
+    pub key: RecordKey,
+    /// Position at which the record starts.
+    pub position: Position,
+    /// Offset in the segment at which the record ends and the next one may start.
+    pub end: u64,
+    /// Length of the chunk in bytes.
+    pub length: u32,
+    /// Whether the record is complete and undamaged.
+    pub condition: RecordCondition,
+}
+
+/// Whether a record with a valid header is complete and undamaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordCondition {
+    /// The record is complete, and its payload matches its checksums. Contains the chunk's checksum.
+    Whole(Digest),
+    /// The record is complete, but its payload does not match its checksums. Contains the chunk's checksum from the
+    /// trailer.
+    Damaged(Digest),
+    /// The record has no valid trailer: its write never finished, or the trailer is damaged.
+    Unsealed,
+    /// The disk cannot read the trailer or the payload.
+    Unreadable,
+    /// The store has marked the record as invalid.
+    Dead,
+}
+
+impl StoredRecord {
+    /// Returns the chunk's checksum if the record is complete and undamaged.
+    #[must_use]
+    pub fn whole(&self) -> Option<Digest> {
+        match self.condition {
+            RecordCondition::Whole(checksum) => Some(checksum),
+            RecordCondition::Damaged(_)
+            | RecordCondition::Unsealed
+            | RecordCondition::Unreadable
+            | RecordCondition::Dead => None,
+        }
+    }
+}
+
+/// Returns the chunk store and the cluster that a data directory belongs to, or `None` if there is no store yet.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`] if the file `STORE` is damaged or has another format version.
+pub fn owner(disk: &dyn Disk) -> io::Result<Option<StoreOwner>> {
+    Ok(Identity::load(disk)?.map(|Identity { owner, membership }| StoreOwner {
+        owner,
+        cluster: membership.map(|membership| membership.cluster),
+    }))
+}
+
+/// Returns the numbers of all segment files in a data directory, in ascending order.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn segments(disk: &dyn Disk) -> io::Result<Vec<u32>> {
+    match disk.list(DIRECTORY) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+        Ok(_) => Segments::numbers(disk),
+    }
+}
+
+/// Returns all records (stored chunks) in a data directory, ordered by position, including incomplete and damaged ones.
+///
+/// # Errors
+/// The disk cannot be read, or the file `STORE` is damaged.
+pub fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+    let mut records = Vec::new();
+    let Some(owner) = owner(disk)? else { return Ok(records) };
+    for segment in segments(disk)? {
+        let file = disk.open(&segment_path(segment), false)?;
+        let mut reader = SegmentReader::new(&*file, owner.owner, Position { segment, offset: 0 })?;
+        while let Some(record) = reader.next_record()? {
+            records.push(record);
+        }
+    }
+    Ok(records)
+}
+
+/// Reads the records of one segment file.
+pub struct SegmentReader<'f> {
+    file: &'f dyn DiskFile,
+    scan: Scan<'f>,
+}
+
+impl<'f> SegmentReader<'f> {
+    /// Creates a reader for the records that the store `owner` has written. `from` must be the beginning of the segment
+    /// or the end of one of its records.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn new(file: &'f dyn DiskFile, owner: Owner, from: Position) -> io::Result<SegmentReader<'f>> {
+        Ok(SegmentReader { file, scan: Scan::new(file, owner, from)? })
+    }
+
+    /// Returns the next record, or `None` at the end of the segment.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn next_record(&mut self) -> io::Result<Option<StoredRecord>> {
+        let Seen::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
+        let condition = match condition {
+            Condition::Whole(checksum) if self.fits_its_tree(&header)? => RecordCondition::Whole(checksum),
+            Condition::Whole(checksum) | Condition::Damaged(checksum) => RecordCondition::Damaged(checksum),
+            Condition::Unsealed => RecordCondition::Unsealed,
+            Condition::Unreadable => RecordCondition::Unreadable,
+            Condition::Dead => RecordCondition::Dead,
+        };
+        let Header { key, position, layout, .. } = header;
+        let end = position.offset + layout.record_length;
+        Ok(Some(StoredRecord { key, position, end, length: layout.payload_length, condition }))
+    }
+
+    /// Returns true if the payload matches the SHA-256 checksums in the record's trailer. If only the CRCs match, the
+    /// stored bytes are not those that were verified when they arrived.
+    fn fits_its_tree(&self, header: &Header) -> io::Result<bool> {
+        let layout = &header.layout;
+        let (mut at, end) = (u64::from(layout.payload_offset), layout.trailer_offset());
+        let mut hasher = ChunkHasher::new();
+        let mut window = vec![0; WINDOW_BYTES.min(layout.payload_length as usize)];
+        while at < end {
+            let wanted = window.len().min((end - at) as usize);
+            let filled = self.file.read_at(header.position.offset + at, &mut window[..wanted])?;
+            if filled == 0 {
+                return Ok(false);
+            }
+            hasher.update(&window[..filled]);
+            at += filled as u64;
+        }
+        let mut trailer = vec![0; layout.trailer_bytes()];
+        let filled = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
+        let trailer = Trailer::decode(&trailer[..filled], layout.payload_length);
+        Ok(trailer.is_some_and(|trailer| trailer.sums == hasher.finish()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,276 @@
+//! What background tasks need: the deletion of chunks, and access to all chunks one after the other.
+
+use super::deletion::{BlobDeletion, DeletedRecords, RECORDS_AT_ONCE};
+use super::index::{ChunkIndex, IndexedRecord, Location};
+use super::record::RecordKey;
+use super::shared::SharedStore;
+use super::{ChunkStore, StoreError, scope_blocking};
+use crate::key_value::KeyValueError;
+use dfs_core::checksum::Digest;
+use dfs_core::id::BlobId;
+use dfs_core::token::SignedPosition;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Between two steps, a deletion pauses for this many times the duration of a step. Writers use the disk meanwhile.
+const PAUSE_SHARE: u32 = 4;
+/// Maximum duration of this pause.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A chunk in the store, as its index describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredChunk {
+    /// The chunk, and the epoch in which it was written.
+    pub key: RecordKey,
+    /// The checksum of the whole chunk.
+    pub checksum: Digest,
+    /// The space that the chunk uses on disk, in bytes.
+    pub bytes: u64,
+    /// True if the segment file of the chunk was missing or too short when the store was opened.
+    pub is_lost: bool,
+}
+
+/// What reads of the disk have found since the process started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckCounts {
+    /// Number of chunks that were read completely and were intact.
+    pub intact: u64,
+    /// Number of chunks that reads have found damaged.
+    pub damaged: u64,
+    /// Number of reads for which the disk returned an error.
+    pub read_errors: u64,
+}
+
+impl ChunkStore {
+    /// Counts a chunk that was read completely and is intact.
+    pub fn count_check(&self) {
+        self.shared.intact.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that the disk has returned the right bytes of a chunk. Returns true if the chunk counted as damaged until now.
+    #[must_use]
+    pub fn found_intact(&self, key: &RecordKey) -> bool {
+        self.shared.damaged.remove(key)
+    }
+
+    /// Returns true if the store may lack chunks that it had when it last ran: a segment file is missing or too short, or the
+    /// index was rebuilt.
+    #[must_use]
+    pub fn may_have_lost_chunks(&self) -> bool {
+        self.shared.may_have_lost
+    }
+
+    /// Returns what reads of the disk have found since the process started.
+    #[must_use]
+    pub fn checks(&self) -> CheckCounts {
+        CheckCounts {
+            intact: self.shared.intact.load(Ordering::Relaxed),
+            damaged: self.shared.found_damaged.load(Ordering::Relaxed),
+            read_errors: self.shared.read_errors.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Deletes all chunks of these blobs, and frees their disk space. Returns their number, and their size in bytes. The
+    /// chunks do not come back after a power failure.
+    ///
+    /// # Errors
+    /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written; some others may then be deleted.
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn delete(&self, blobs: Vec<BlobId>) -> Result<(u64, u64), StoreError> {
+        self.shared.check()?;
+        let (mut deletion, mut deleted) = (BlobDeletion::new(blobs), (0, 0));
+        while !deletion.is_done() {
+            let began = Instant::now();
+            let shared = self.shared.clone();
+            let find = move || deletion.next(&shared).map(|records| (deletion, records));
+            let (rest, records) = scope_blocking(&self.shared.scope, find).await?;
+            let (chunks, bytes) = self.delete_claimed(records).await?;
+            deletion = rest;
+            deleted = (deleted.0 + chunks, deleted.1 + bytes);
+            sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_SHARE)).await;
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes these chunks, and frees their disk space. Leaves out those that do not exist or are being written. Returns
+    /// their number, and their size in bytes.
+    ///
+    /// # Errors
+    /// As for [`ChunkStore::delete`].
+    pub async fn delete_records(&self, keys: Vec<RecordKey>) -> Result<(u64, u64), StoreError> {
+        self.shared.check()?;
+        let mut deleted = (0, 0);
+        for keys in keys.chunks(RECORDS_AT_ONCE) {
+            let records = self.claim(keys.to_vec()).await?;
+            let (chunks, bytes) = self.delete_claimed(records).await?;
+            deleted = (deleted.0 + chunks, deleted.1 + bytes);
+        }
+        Ok(deleted)
+    }
+
+    /// Looks up these chunks for [`ChunkStore::delete_claimed`]. Leaves out those that do not exist or are being written.
+    /// Nobody can write the others until the result is dropped.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn claim(&self, keys: Vec<RecordKey>) -> Result<DeletedRecords, StoreError> {
+        self.shared.check()?;
+        let shared = self.shared.clone();
+        scope_blocking(&self.shared.scope, move || DeletedRecords::find(&shared, &keys)).await
+    }
+
+    /// Deletes these chunks, and frees their disk space. Returns their number, and their size in bytes.
+    ///
+    /// # Errors
+    /// As for [`ChunkStore::delete`].
+    pub async fn delete_claimed(&self, records: DeletedRecords) -> Result<(u64, u64), StoreError> {
+        let shared = self.shared.clone();
+        self.shared.flushes.run(move || shared.delete(&records)).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// Returns up to `limit` stored chunks, ordered by key, beginning after the key `after`.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<StoredChunk>, StoreError> {
+        let chunk = |shared: &SharedStore, record: &IndexedRecord| StoredChunk {
+            key: record.key,
+            checksum: record.location.checksum,
+            bytes: record.location.layout.record_length,
+            is_lost: shared.damaged.short_segments.has_lost(&record.location),
+        };
+        self.look_up(move |shared| {
+            Ok(shared.index.list(after, limit)?.iter().map(|record| chunk(shared, record)).collect())
+        })
+        .await
+    }
+
+    /// Returns those of these chunks that are not in the store.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn absent(&self, keys: Vec<RecordKey>) -> Result<Vec<RecordKey>, StoreError> {
+        self.look_up(move |shared| {
+            let mut absent = Vec::new();
+            for key in keys {
+                absent.extend(shared.index.get(&key)?.is_none().then_some(key));
+            }
+            Ok(absent)
+        })
+        .await
+    }
+
+    /// Returns the chunk with the highest key, or `None` if the store is empty.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn last(&self) -> Result<Option<RecordKey>, StoreError> {
+        self.look_up(|shared| shared.index.last()).await
+    }
+
+    /// Removes a chunk from the cache of the operating system, so that the next read comes from the disk.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn drop_cached(&self, key: RecordKey) -> Result<(), StoreError> {
+        self.look_up(move |shared| {
+            if let Some(Location { position, layout, .. }) = shared.index.get(&key)?
+                && let Ok(segment) = shared.segments.get(position.segment)
+            {
+                segment.file.drop_cached(position.offset, layout.record_length);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Marks a chunk as damaged that the disk cannot read, so that it is reported and can be replaced.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn give_up(&self, key: RecordKey) -> Result<(), StoreError> {
+        self.look_up(move |shared| {
+            if let Some(location) = shared.index.get(&key)? {
+                shared.add_damaged(key, &location);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns the last chunk that scrubbing has read, or `None` if it starts from the first one.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn scrubbed(&self) -> Result<Option<RecordKey>, StoreError> {
+        self.look_up(|shared| shared.index.scrubbed()).await
+    }
+
+    /// Saves the last chunk that scrubbing has read. After a restart, it continues there.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
+        self.save(SharedStore::make_room_for_index, move |index| index.save_scrubbed(last)).await
+    }
+
+    /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn log_position(&self) -> Result<Option<SignedPosition>, StoreError> {
+        self.look_up(|shared| shared.index.log_position()).await
+    }
+
+    /// Durably saves the position that [`ChunkStore::log_position`] returns.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
+    pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
+        self.save(SharedStore::make_room_for_index, move |index| index.save_log_position(position)).await
+    }
+
+    /// Reads the index.
+    async fn look_up<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&SharedStore) -> Result<T, KeyValueError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        self.shared.check()?;
+        let shared = self.shared.clone();
+        let read = move || read(&shared).map_err(|error| shared.fail(&error, "read the index"));
+        scope_blocking(&self.shared.scope, read).await
+    }
+
+    /// Makes a small change of the index, unless the disk has no room for it.
+    async fn save(
+        &self,
+        make_room: fn(&SharedStore) -> Result<(), StoreError>,
+        change: impl FnOnce(&ChunkIndex) -> Result<(), KeyValueError> + Send + 'static,
+    ) -> Result<(), StoreError> {
+        self.shared.check()?;
+        let shared = self.shared.clone();
+        let save = move || {
+            make_room(&shared)?;
+            change(&shared.index).map_err(|error| shared.fail(&error, "save the index"))
+        };
+        self.shared.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// Returns the number in the metadata's list before which this store has deleted all freed content. It can be lower
+    /// after a power failure, or when the index was rebuilt.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn freed(&self) -> Result<u64, StoreError> {
+        self.look_up(|shared| shared.index.freed()).await
+    }
+
+    /// Saves the number that [`ChunkStore::freed`] returns.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    pub async fn save_freed(&self, before: u64) -> Result<(), StoreError> {
+        self.save(SharedStore::make_room_for_deletion, move |index| index.save_freed(before)).await
+    }
+}

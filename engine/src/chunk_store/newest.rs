@@ -1,0 +1,68 @@
+//! The records with the highest keys, in memory.
+//!
+//! File ids grow, so a new chunk nearly always has one of the highest keys. The store can thus begin to write it, and find it
+//! soon afterwards, without a thread that reads the index.
+
+use super::index::Location;
+use super::record::RecordKey;
+use std::collections::BTreeMap;
+
+/// Maximum number of records in memory. Each takes about 200 bytes.
+const RECORDS_MAX: usize = 16 * 1024;
+
+/// A complete copy of the part of the index after some key.
+pub struct NewestRecords {
+    /// All records with higher keys are in `records`. `None` is lower than all keys.
+    after: Option<RecordKey>,
+    records: BTreeMap<RecordKey, Location>,
+}
+
+impl NewestRecords {
+    /// Begins with an index whose highest key is `last`.
+    pub fn new(last: Option<RecordKey>) -> NewestRecords {
+        NewestRecords { after: last, records: BTreeMap::new() }
+    }
+
+    /// Returns what the index has for this key, or `None` if the key is too low.
+    pub fn get(&self, key: &RecordKey) -> Option<Option<Location>> {
+        (Some(*key) > self.after).then(|| self.records.get(key).copied())
+    }
+
+    pub fn insert(&mut self, key: RecordKey, location: Location) {
+        if Some(key) > self.after {
+            self.records.insert(key, location);
+        }
+        if self.records.len() > RECORDS_MAX {
+            self.after = self.records.pop_first().map(|(first, _)| first);
+        }
+    }
+
+    pub fn remove(&mut self, key: &RecordKey) {
+        self.records.remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk_store::conformance::chunk;
+    use crate::chunk_store::record::{Layout, Position};
+    use dfs_core::checksum::Digest;
+    use dfs_core::id::Epoch;
+
+    #[test]
+    fn a_record_is_never_said_to_be_absent_because_it_was_dropped_from_memory() {
+        let key = |number: usize| RecordKey { chunk: chunk(number as u64), epoch: Epoch(1) };
+        let position = Position { segment: 0, offset: 0 };
+        let location = Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
+        let mut newest = NewestRecords::new(Some(key(10)));
+        assert_eq!([10, 11].map(|number| newest.get(&key(number))), [None, Some(None)]);
+        for number in (12..RECORDS_MAX + 14).chain([11]) {
+            newest.insert(key(number), location);
+        }
+        newest.remove(&key(15));
+        let expected = [None, None, None, Some(Some(location)), Some(None)];
+        assert_eq!([11, 12, 13, 14, 15].map(|number| newest.get(&key(number))), expected);
+        assert_eq!(newest.records.len(), RECORDS_MAX - 1);
+    }
+}

@@ -1,0 +1,170 @@
+//! Segment files: `segments/NNNNNNNN.seg`, numbered from zero. Numbers are never reused.
+//!
+//! [`Segments`] keeps a limited number of files open, in addition to those in use.
+
+use super::record::{HEADER_BYTES, Header, PAGE_BYTES, State, ZERO_PAGE};
+use crate::disk::{Disk, DiskFile};
+use dfs_transport::lock::Mutex;
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The directory of the segment files, which contain the chunks. It is in the data directory.
+pub const DIRECTORY: &str = "segments";
+/// Maximum number of recently used segment files that stay open for the next access.
+const OPEN_MAX: usize = 128;
+
+/// An open segment file.
+pub struct Segment {
+    /// The number in the name of the segment file.
+    pub number: u32,
+    /// The open file of the segment.
+    pub file: Arc<dyn DiskFile>,
+    /// True if the directory entry of the segment file is durable. Until then, a power failure can remove the file.
+    pub name_is_durable: AtomicBool,
+}
+
+impl Segment {
+    /// Marks the record with this header as invalid, whatever state the header has. Writes the whole first page of the
+    /// record: if the disk cannot read the page, a part of it cannot be written.
+    pub fn invalidate(&self, header: &Header) -> io::Result<()> {
+        let dead = Header { state: State::Dead, ..*header }.encode();
+        let page = [IoSlice::new(&dead), IoSlice::new(&ZERO_PAGE[HEADER_BYTES..])];
+        self.file.write_at(header.position.offset, &page)
+    }
+}
+
+/// Opens and creates the segment files of a chunk store, and keeps recently used ones open.
+pub struct Segments {
+    disk: Arc<dyn Disk>,
+    open: Mutex<Open>,
+    /// True once the file system has shown that it cannot free parts of a file.
+    keeps_holes: AtomicBool,
+}
+
+#[derive(Default)]
+struct Open {
+    clock: u64,
+    segments: BTreeMap<u32, (u64, Arc<Segment>)>,
+}
+
+impl Segments {
+    /// Creates a handle to the segment files on `disk`.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>) -> Segments {
+        Segments { disk, open: Mutex::default(), keeps_holes: AtomicBool::new(false) }
+    }
+
+    /// Returns the numbers of all segment files in ascending order.
+    pub fn numbers(disk: &dyn Disk) -> io::Result<Vec<u32>> {
+        let mut numbers: Vec<u32> = disk.list(DIRECTORY)?.iter().filter_map(|name| number(name)).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Returns the existing segment file with this number, and opens it if necessary.
+    pub fn get(&self, number: u32) -> io::Result<Arc<Segment>> {
+        if let Some(segment) = self.get_open(number) {
+            return Ok(segment);
+        }
+        let file = self.disk.open(&path(number), false)?;
+        Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(true) }))
+    }
+
+    /// Returns the segment file with this number if it is open. Does not block.
+    pub fn get_open(&self, number: u32) -> Option<Arc<Segment>> {
+        self.open.lock().touch(number)
+    }
+
+    /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is called.
+    pub fn create(&self, number: u32) -> io::Result<Arc<Segment>> {
+        let file = self.disk.open(&path(number), true)?;
+        Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
+    }
+
+    /// Removes a segment file that contains nothing of value. After a power failure it can be there again.
+    pub fn remove(&self, number: u32) -> io::Result<()> {
+        self.disk.remove(&path(number))?;
+        // Closing a removed file frees its space, which takes too long to hold the lock.
+        let closed = self.open.lock().segments.remove(&number);
+        drop(closed);
+        Ok(())
+    }
+
+    /// Frees the disk space of a range of a segment file. Returns false if the file system cannot free parts of a file.
+    pub fn deallocate(&self, segment: &Segment, range: Range<u64>) -> io::Result<bool> {
+        let is_free = segment.file.deallocate(range.start, range.end - range.start)?;
+        self.keeps_holes.fetch_or(!is_free, Ordering::Relaxed);
+        Ok(is_free)
+    }
+
+    /// Frees the disk space of a range of a segment file that contains no chunk. If that fails, only disk space is wasted.
+    pub fn free(&self, segment: &Segment, range: Range<u64>) {
+        if let Err(error) = self.deallocate(segment, range) {
+            tracing::warn!(%error, segment = segment.number, "cannot free the space of an unfinished chunk");
+        }
+    }
+
+    /// Finds out whether the file system can free parts of a file, without changing any.
+    pub fn probe_holes(&self) -> io::Result<()> {
+        if let Some(number) = Segments::numbers(&*self.disk)?.first() {
+            // No segment is as large as this.
+            self.deallocate(&*self.get(*number)?, 1 << 40..(1 << 40) + PAGE_BYTES)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the file system has shown that it cannot free parts of a file.
+    pub fn keeps_holes(&self) -> bool {
+        self.keeps_holes.load(Ordering::Relaxed)
+    }
+
+    /// Makes the directory entries of these segment files durable.
+    pub fn sync_names<'s>(&self, segments: impl Iterator<Item = &'s Arc<Segment>>) -> io::Result<()> {
+        let new: Vec<_> = segments.filter(|segment| !segment.name_is_durable.load(Ordering::Acquire)).collect();
+        if !new.is_empty() {
+            self.disk.sync_directory(DIRECTORY)?;
+            new.iter().for_each(|segment| segment.name_is_durable.store(true, Ordering::Release));
+        }
+        Ok(())
+    }
+
+    /// Keeps a segment file open for later use. If too many are open, drops the one that was not used for the longest
+    /// time. If another thread has opened the same segment meanwhile, returns that one.
+    fn keep(&self, segment: Segment) -> Arc<Segment> {
+        let mut open = self.open.lock();
+        if let Some(present) = open.touch(segment.number) {
+            return present;
+        }
+        if open.segments.len() >= OPEN_MAX
+            && let Some(oldest) = open.segments.iter().min_by_key(|(_, (used, _))| *used).map(|(number, _)| *number)
+        {
+            open.segments.remove(&oldest);
+        }
+        let (number, used, segment) = (segment.number, open.clock, Arc::new(segment));
+        open.segments.insert(number, (used, segment.clone()));
+        segment
+    }
+}
+
+impl Open {
+    fn touch(&mut self, number: u32) -> Option<Arc<Segment>> {
+        self.clock += 1;
+        let (used, segment) = self.segments.get_mut(&number)?;
+        *used = self.clock;
+        Some(segment.clone())
+    }
+}
+
+/// Returns the path of the segment file with this number, relative to the data directory.
+pub fn path(number: u32) -> String {
+    format!("{DIRECTORY}/{number:08}.seg")
+}
+
+/// Returns the number in the name of a segment file, or `None` if `name` is not such a name.
+fn number(name: &str) -> Option<u32> {
+    let digits = name.strip_suffix(".seg").filter(|digits| digits.len() >= 8)?;
+    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
+}

@@ -1,0 +1,148 @@
+//! A data directory that counts and times its operations.
+
+use super::{Disk, DiskFile, DiskLock, DiskSpace};
+use crate::histogram::Histogram;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Measurements of a data directory. Operations of key-value stores are not included, because they have their own
+/// histogram.
+#[derive(Debug, Default)]
+pub struct DiskMeter {
+    /// Total bytes read from files.
+    pub read_bytes: AtomicU64,
+    /// Total bytes written to files.
+    pub written_bytes: AtomicU64,
+    /// Durations of reads from files.
+    pub reads: Histogram,
+    /// Durations of writes to files.
+    pub writes: Histogram,
+    /// Durations of fsyncs of files and directories.
+    pub syncs: Histogram,
+}
+
+/// A data directory that counts and times its operations.
+pub struct MeteredDisk {
+    disk: Arc<dyn Disk>,
+    /// The counts and durations of all operations since [`MeteredDisk::new`].
+    pub meter: Arc<DiskMeter>,
+}
+
+impl MeteredDisk {
+    /// Creates a data directory that passes all operations to `disk` and measures them.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>) -> MeteredDisk {
+        MeteredDisk { disk, meter: Arc::default() }
+    }
+}
+
+impl Disk for MeteredDisk {
+    fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(MeteredFile { file: self.disk.open(path, create)?, meter: self.meter.clone() }))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(from, to)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        self.disk.remove(path)
+    }
+
+    fn create_directory(&self, path: &str) -> io::Result<()> {
+        self.disk.create_directory(path)
+    }
+
+    fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.disk.list(path)
+    }
+
+    fn sync_directory(&self, path: &str) -> io::Result<()> {
+        self.meter.syncs.time(|| self.disk.sync_directory(path))
+    }
+
+    fn space(&self) -> io::Result<DiskSpace> {
+        self.disk.space()
+    }
+
+    fn file_system(&self) -> Option<u64> {
+        self.disk.file_system()
+    }
+
+    fn lock(&self) -> io::Result<DiskLock> {
+        self.disk.lock()
+    }
+}
+
+struct MeteredFile {
+    file: Arc<dyn DiskFile>,
+    meter: Arc<DiskMeter>,
+}
+
+impl DiskFile for MeteredFile {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.meter.reads.time(|| self.file.read_at(offset, buffer))?;
+        self.meter.read_bytes.fetch_add(count as u64, Ordering::Relaxed);
+        Ok(count)
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let is_read = self.file.read_cached(offset, buffer);
+        self.meter.read_bytes.fetch_add(if is_read { buffer.len() as u64 } else { 0 }, Ordering::Relaxed);
+        is_read
+    }
+
+    fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()> {
+        self.meter.writes.time(|| self.file.write_at(offset, pieces))?;
+        let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
+        self.meter.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.meter.syncs.time(|| self.file.sync_data())
+    }
+
+    fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.file.allocate(offset, length)
+    }
+
+    fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {
+        self.file.deallocate(offset, length)
+    }
+
+    fn drop_cached(&self, offset: u64, length: u64) {
+        self.file.drop_cached(offset, length);
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.file.set_length(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::directory::DirectoryDisk;
+
+    #[test]
+    fn reads_writes_and_syncs_are_counted() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = MeteredDisk::new(Arc::new(DirectoryDisk::open(directory.path()).unwrap()));
+        let file = disk.open("file", true).unwrap();
+        file.write_at(0, &[io::IoSlice::new(b"abc"), io::IoSlice::new(b"de")]).unwrap();
+        file.sync_data().unwrap();
+        disk.sync_directory("").unwrap();
+        assert_eq!(file.read_at(1, &mut [0; 64]).unwrap(), 4, "up to the end of the file");
+        let meter = &disk.meter;
+        let bytes = (meter.written_bytes.load(Ordering::Relaxed), meter.read_bytes.load(Ordering::Relaxed));
+        assert_eq!(bytes, (5, 4));
+        let counts = [&meter.writes, &meter.reads, &meter.syncs].map(|histogram| histogram.distribution().count());
+        assert_eq!(counts, [1, 1, 2]);
+    }
+}

@@ -1,0 +1,245 @@
+//! A key-value store that keeps often used values in memory.
+//!
+//! Most requests read the same few records: those of the cluster, of storage nodes and of directories. In a log-structured
+//! merge tree, each such lookup searches every level, so it gets slower as the store grows.
+//!
+//! Commits are numbered. The cache has the newest value of a key, and the number of a commit since which it has not changed. A
+//! snapshot uses the value only if it includes that commit. Scans do not use the cache.
+
+use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pages, Pair, Pairs};
+use dfs_transport::lock::RwLock;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Maximum memory for the cached values of one store, in bytes.
+const CACHE_BYTES: u64 = 8 * 1024 * 1024;
+/// Memory that an entry needs apart from its key and its value, in bytes.
+const ENTRY_BYTES: u64 = 128;
+
+/// A key-value store with a cache. All commits must go through it.
+pub struct CachedStore {
+    store: Arc<dyn KeyValue>,
+    cache: Arc<RwLock<ValueCache>>,
+}
+
+struct CachedSnapshot {
+    view: Arc<dyn KeyValueView>,
+    cache: Arc<RwLock<ValueCache>>,
+    /// The snapshot includes at least the commits up to this one.
+    commit: u64,
+}
+
+struct ValueCache {
+    values: Cache<Vec<u8>, CachedValue, ByBytes>,
+    /// The number of the last commit that has begun.
+    begun: u64,
+    /// The number of the last commit that has ended.
+    ended: u64,
+}
+
+impl ValueCache {
+    /// Returns the cached value of `key`, unless it has changed after `commit`.
+    fn get(&self, key: &[u8], commit: u64) -> Option<Option<Vec<u8>>> {
+        self.values.get(key).filter(|cached| cached.since <= commit).map(|cached| cached.value.clone())
+    }
+}
+
+struct CachedValue {
+    /// `None` if the key does not exist.
+    value: Option<Vec<u8>>,
+    since: u64,
+}
+
+struct ByBytes;
+
+impl Weighter<Vec<u8>, CachedValue> for ByBytes {
+    fn weight(&self, key: &Vec<u8>, cached: &CachedValue) -> u64 {
+        ENTRY_BYTES + (key.len() + cached.value.as_ref().map_or(0, Vec::len)) as u64
+    }
+}
+
+impl CachedStore {
+    /// Puts an empty cache in front of `store`.
+    #[must_use]
+    pub fn new(store: Arc<dyn KeyValue>) -> CachedStore {
+        let values = Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES) as usize, CACHE_BYTES, ByBytes);
+        CachedStore { store, cache: Arc::new(RwLock::new(ValueCache { values, begun: 0, ended: 0 })) }
+    }
+}
+
+/// Returns the value of `key` in `view`, which includes at least the commits up to `commit`.
+fn get(
+    cache: &RwLock<ValueCache>,
+    view: &dyn KeyValueView,
+    commit: u64,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, KeyValueError> {
+    if let Some(value) = cache.read().get(key, commit) {
+        return Ok(value);
+    }
+    let value = view.get(key)?;
+    let mut cache = cache.write();
+    // Otherwise the value may be outdated already.
+    if cache.begun == commit {
+        cache.values.insert(key.to_vec(), CachedValue { value: value.clone(), since: commit });
+    }
+    Ok(value)
+}
+
+impl KeyValueView for CachedStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        let commit = self.cache.read().ended;
+        get(&self.cache, &*self.store, commit, key)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+        self.store.scan(start, end, limit)
+    }
+
+    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
+        self.store.last(start, end)
+    }
+}
+
+impl KeyValue for CachedStore {
+    fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        let mut cache = self.cache.write();
+        cache.begun += 1;
+        let since = cache.begun;
+        for change in &batch.changes {
+            let (key, value) = match change {
+                Change::Put(key, value) => (key, Some(value)),
+                Change::Delete(key) => (key, None),
+            };
+            if cache.values.contains_key(key) {
+                cache.values.insert(key.clone(), CachedValue { value: value.cloned(), since });
+            }
+        }
+        drop(cache);
+        let committed = self.store.commit(batch, durability);
+        let mut cache = self.cache.write();
+        match committed {
+            Ok(()) => cache.ended = since,
+            Err(_) => cache.values.clear(),
+        }
+        committed
+    }
+
+    fn persist(&self) -> Result<(), KeyValueError> {
+        self.store.persist()
+    }
+
+    fn snapshot(&self) -> Arc<dyn KeyValueView> {
+        let commit = self.cache.read().ended;
+        Arc::new(CachedSnapshot { view: self.store.snapshot(), cache: self.cache.clone(), commit })
+    }
+}
+
+impl KeyValueView for CachedSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        get(&self.cache, &*self.view, self.commit, key)
+    }
+
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        self.cache.read().get(key, self.commit)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+        self.view.scan(start, end, limit)
+    }
+
+    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
+        self.view.last(start, end)
+    }
+
+    fn into_pages(self: Arc<Self>) -> Pages {
+        self.view.clone().into_pages()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_value::KeyValueStores;
+    use crate::key_value::fjall::FjallStores;
+    use crate::key_value::memory::MemoryStores;
+    use proptest::prelude::*;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    fn set(store: &CachedStore, keys: &[u8], value: Option<u64>) -> Result<(), KeyValueError> {
+        let change = |&key: &u8| match value {
+            Some(value) => Change::Put(vec![key], value.to_be_bytes().into()),
+            None => Change::Delete(vec![key]),
+        };
+        store.commit(Batch { changes: keys.iter().map(change).collect() }, Durability::Buffered)
+    }
+
+    fn number(view: &dyn KeyValueView, key: u8) -> Option<u64> {
+        view.get(&[key]).unwrap().map(|value| u64::from_be_bytes(value.try_into().unwrap()))
+    }
+
+    #[test]
+    fn a_value_is_read_from_the_store_once_also_if_it_changes() {
+        let stores = MemoryStores::default();
+        let store = CachedStore::new(stores.open("s").unwrap());
+        assert_eq!(number(&store, 1), None);
+        stores.store("s").panics.store(true, Ordering::SeqCst);
+        set(&store, &[1], Some(7)).unwrap();
+        assert_eq!((number(&store, 1), number(&*store.snapshot(), 1)), (Some(7), Some(7)));
+    }
+
+    #[test]
+    fn the_values_of_a_failed_commit_never_show() {
+        let stores = MemoryStores::default();
+        let store = CachedStore::new(stores.open("s").unwrap());
+        assert_eq!(number(&store, 1), None);
+        stores.store("s").broken.store(true, Ordering::SeqCst);
+        set(&store, &[1], Some(7)).unwrap_err();
+        stores.store("s").broken.store(false, Ordering::SeqCst);
+        set(&store, &[2], Some(8)).unwrap();
+        assert_eq!(number(&store, 1), None);
+    }
+
+    #[test]
+    fn a_snapshot_during_commits_has_whole_batches_and_all_that_have_ended() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = CachedStore::new(FjallStores::new(directory.path()).open("s").unwrap());
+        let (ended, last) = (AtomicU64::new(0), 5000);
+        std::thread::scope(|threads| {
+            threads.spawn(|| {
+                for value in 1..=last {
+                    set(&store, &[1, 2], Some(value)).unwrap();
+                    ended.store(value, Ordering::SeqCst);
+                    store.cache.write().values.remove(&vec![1 + (value % 3) as u8]);
+                }
+            });
+            while let before = ended.load(Ordering::SeqCst)
+                && before < last
+            {
+                let snapshot = store.snapshot();
+                let (one, two) = (number(&*snapshot, 1), number(&*snapshot, 2));
+                assert!(one == two && one.unwrap_or(0) >= before, "{one:?} and {two:?} after {before}");
+            }
+        });
+    }
+
+    proptest! {
+        #[test]
+        fn old_and_new_snapshots_read_what_they_would_without_the_cache(
+            steps in prop::collection::vec((0..3_u8, prop::option::of(0..99_u64), 0..3_u8, any::<usize>()), 1..40),
+        ) {
+            let plain = MemoryStores::default().open("s").unwrap();
+            let store = CachedStore::new(plain.clone());
+            let mut snapshots = Vec::new();
+            for (written, value, read, which) in steps {
+                set(&store, &[written], value).unwrap();
+                snapshots.push((store.snapshot(), plain.snapshot()));
+                let (cached, expected) = &snapshots[which % snapshots.len()];
+                prop_assert_eq!(number(&**cached, read), number(&**expected, read));
+                prop_assert_eq!(number(&store, read), number(&*plain, read));
+            }
+        }
+    }
+}

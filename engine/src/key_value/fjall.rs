@@ -1,0 +1,497 @@
+//! Key-value stores in fjall, an embedded log-structured merge tree. They implement [`KeyValueStores`] in production.
+//!
+//! Each store is a database with one keyspace, because the fsync of a database blocks all of its writers.
+//!
+//! Filters and indexes are divided into small blocks, except those of the newest files, which always stay in memory.
+//! By default fjall reads the filter of a whole file, up to a megabyte, for each lookup that does not find it in the
+//! cache.
+//!
+//! fjall does not report all damage by itself. Opening a store therefore also checks what fjall would silently skip.
+//!
+//! Deliberately absent: compression, key-value separation, and retries of failed writes. After a failed write, every
+//! later call fails too.
+
+use super::{
+    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS, Pages, Pair, Pairs,
+    is_empty_range,
+};
+use ::fjall::compaction::Leveled;
+use ::fjall::config::PartitioningPolicy;
+use ::fjall::{AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
+use dfs_core::unit::ByteCount;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::ops::Bound;
+use std::os::unix::fs::FileExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Default size of the block cache of each store.
+pub const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
+/// Size of the write buffer of each store, in bytes. A few full buffers may wait until they are written to the disk.
+const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
+const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Size of the sorted tables, in bytes. The first level has four, and is rewritten whenever four write buffers were full.
+const TABLE_BYTES: u64 = 16 * 1024 * 1024;
+/// Maximum number of open files of each store.
+const OPEN_FILES_MAX: usize = 256;
+/// The name of the only keyspace (table) in the fjall database of each store.
+const KEYSPACE: &str = "pairs";
+/// The end of each store's directory name. For example, the store `chunks` is in the directory `chunks.kv`.
+const SUFFIX: &str = ".kv";
+/// The end of the directory name of a store that is being removed. After a crash, such directories are deleted.
+const REMOVED_SUFFIX: &str = ".kv-removed";
+/// The end of the directory name of a damaged store that is kept for an investigation.
+const SET_ASIDE_SUFFIX: &str = ".kv-damaged";
+/// The suffix of the journals, the files in which fjall records batches before they are in sorted tables.
+const JOURNAL_SUFFIX: &str = ".jnl";
+/// The file that fjall writes last when it creates a store. A store with this file must also have a journal.
+const CREATED: &str = "version";
+
+/// The key-value stores of one data directory. The store `name` is in the subdirectory `name.kv`.
+#[derive(Clone, Debug)]
+pub struct FjallStores {
+    root: PathBuf,
+    cache: ByteCount,
+}
+
+impl FjallStores {
+    /// Creates a handle to the stores in the directory `path`. The directory is created with the first store.
+    #[must_use]
+    pub fn new(path: &Path) -> FjallStores {
+        FjallStores { root: path.to_owned(), cache: CACHE_DEFAULT }
+    }
+
+    /// Sets the size of the block cache of each store. Memory is used only as data is read.
+    #[must_use]
+    pub fn with_cache(self, cache: ByteCount) -> FjallStores {
+        FjallStores { cache, ..self }
+    }
+
+    fn sync_root(&self) -> io::Result<()> {
+        fs::File::open(&self.root)?.sync_all()
+    }
+
+    /// Finishes interrupted removals of stores, and returns the names of all other entries of the directory.
+    fn sweep(&self) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            if name.ends_with(REMOVED_SUFFIX) {
+                fs::remove_dir_all(entry.path())?;
+            } else {
+                names.push(name);
+            }
+        }
+        Ok(names)
+    }
+}
+
+impl KeyValueStores for FjallStores {
+    fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        fs::create_dir_all(&self.root)?;
+        let path = self.root.join(format!("{name}{SUFFIX}"));
+        let journals = FullJournal::find(&path)?;
+        // fjall panics on some damaged files.
+        let opening = catch_unwind(AssertUnwindSafe(|| FjallStore::open(&path, self.cache)));
+        let store = opening.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
+        for journal in journals {
+            journal.check()?;
+        }
+        self.sync_root()?;
+        Ok(Arc::new(store))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), KeyValueError> {
+        // Renaming first makes the removal atomic: after a crash, the store is either complete, or the next call of
+        // `sweep` removes it.
+        let removed = self.root.join(format!("{name}{REMOVED_SUFFIX}"));
+        match fs::rename(self.root.join(format!("{name}{SUFFIX}")), removed) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            renamed => {
+                renamed?;
+                self.sync_root()?;
+            }
+        }
+        self.sweep()?;
+        Ok(())
+    }
+
+    fn set_aside(&self, name: &str) -> Result<(), KeyValueError> {
+        let path = self.root.join(format!("{name}{SUFFIX}"));
+        if !path.try_exists()? {
+            return Ok(());
+        }
+        for earlier in self.sweep()?.iter().filter(|name| name.ends_with(SET_ASIDE_SUFFIX)) {
+            fs::remove_dir_all(self.root.join(earlier))?;
+        }
+        fs::rename(path, self.root.join(format!("{name}{SET_ASIDE_SUFFIX}")))?;
+        Ok(self.sync_root()?)
+    }
+
+    fn names(&self) -> Result<Vec<String>, KeyValueError> {
+        let mut names: Vec<String> =
+            self.sweep()?.iter().filter_map(|name| name.strip_suffix(SUFFIX)).map(str::to_owned).collect();
+        names.sort();
+        Ok(names)
+    }
+}
+
+struct FjallStore {
+    database: Database,
+    keyspace: Keyspace,
+}
+
+/// A journal that fjall no longer writes, because a newer one exists. It is used to detect a journal whose last batches
+/// are missing.
+///
+/// When fjall opens a store, it cuts each journal after the last complete batch. This is correct for the current
+/// journal, whose last write may be unfinished. But if a batch is missing at the end of an earlier journal, fjall still
+/// applies the newer ones, and the store has a content that it never had before.
+struct FullJournal {
+    file: fs::File,
+    /// The offset after the last byte that is not zero. fjall allocates journals in advance, filled with zeros.
+    end: u64,
+}
+
+impl FullJournal {
+    /// Returns all journals except the current one of a store that is not open. Fails if an existing store has no
+    /// journal: fjall would open it, but treat new changes as older than existing ones.
+    fn find(store: &Path) -> Result<Vec<FullJournal>, KeyValueError> {
+        let entries = match fs::read_dir(store) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut journals = BTreeMap::new();
+        for entry in entries {
+            let entry = entry?;
+            let number =
+                entry.file_name().to_str().and_then(|name| name.strip_suffix(JOURNAL_SUFFIX)?.parse::<u64>().ok());
+            journals.extend(number.map(|number| (number, entry.path())));
+        }
+        if journals.pop_last().is_none() && store.join(CREATED).try_exists()? {
+            return Err(KeyValueError::Damaged("its journal is missing".into()));
+        }
+        let open = |path| {
+            let file = fs::File::open(path)?;
+            let end = written_end(&file)?;
+            io::Result::Ok(FullJournal { file, end })
+        };
+        // An unreadable journal is damage.
+        let open = |path| open(path).map_err(|error| ::fjall::Error::Io(error).into());
+        journals.into_values().map(open).collect()
+    }
+
+    /// Fails if fjall has cut off batches of this journal. If fjall has deleted the whole file, that is not an error.
+    fn check(&self) -> Result<(), KeyValueError> {
+        if self.file.metadata()?.len() < self.end {
+            return Err(KeyValueError::Damaged("batches in the middle of the journal are missing".into()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the offset after the last byte of a file that is not zero.
+fn written_end(file: &fs::File) -> io::Result<u64> {
+    let mut block = vec![0; 64 * 1024];
+    let mut end = file.metadata()?.len();
+    while end > 0 {
+        let start = end.saturating_sub(block.len() as u64);
+        let read = &mut block[..(end - start) as usize];
+        file.read_exact_at(read, start)?;
+        if let Some(last) = read.iter().rposition(|byte| *byte != 0) {
+            return Ok(start + last as u64 + 1);
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+impl FjallStore {
+    fn open(path: &Path, cache: ByteCount) -> Result<FjallStore, KeyValueError> {
+        let database = Database::builder(path)
+            .cache_size(cache.0)
+            .max_journaling_size(JOURNAL_BYTES_MAX)
+            .max_cached_files(Some(OPEN_FILES_MAX))
+            .worker_threads(1)
+            .open()?;
+        let options = || {
+            // The first value is for the newest files, the second for all others.
+            let divided = PartitioningPolicy::new([false, true]);
+            KeyspaceCreateOptions::default()
+                .max_memtable_size(MEMTABLE_BYTES)
+                .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
+                .filter_block_partitioning_policy(divided.clone())
+                .index_block_partitioning_policy(divided)
+        };
+        let keyspace = database.keyspace(KEYSPACE, options)?;
+        Ok(FjallStore { database, keyspace })
+    }
+
+    fn view(&self) -> FjallSnapshot {
+        FjallSnapshot { snapshot: self.database.snapshot(), keyspace: self.keyspace.clone() }
+    }
+}
+
+impl KeyValueView for FjallStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        Ok(self.keyspace.get(key)?.map(|value| value.to_vec()))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+        self.view().scan(start, end, limit)
+    }
+
+    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
+        self.view().last(start, end)
+    }
+}
+
+impl KeyValue for FjallStore {
+    fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        if batch.is_empty() {
+            return match durability {
+                Durability::Buffered => Ok(()),
+                Durability::Synced => self.persist(),
+            };
+        }
+        // All changes in a fjall batch have the same sequence number, so a batch may contain only one change per key.
+        let mut last_changes = BTreeMap::new();
+        for change in batch.changes {
+            match change {
+                Change::Put(key, value) => last_changes.insert(key, Some(value)),
+                Change::Delete(key) => last_changes.insert(key, None),
+            };
+        }
+        let mut batch = self.database.batch().durability(Some(match durability {
+            Durability::Buffered => PersistMode::Buffer,
+            Durability::Synced => PersistMode::SyncData,
+        }));
+        for (key, value) in last_changes {
+            match value {
+                Some(value) => batch.insert(&self.keyspace, key, value),
+                None => batch.remove(&self.keyspace, key),
+            }
+        }
+        Ok(batch.commit()?)
+    }
+
+    fn persist(&self) -> Result<(), KeyValueError> {
+        Ok(self.database.persist(PersistMode::SyncData)?)
+    }
+
+    fn snapshot(&self) -> Arc<dyn KeyValueView> {
+        Arc::new(self.view())
+    }
+}
+
+struct FjallSnapshot {
+    snapshot: Snapshot,
+    keyspace: Keyspace,
+}
+
+impl FjallSnapshot {
+    fn pairs(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = Result<Pair, KeyValueError>> {
+        let range = || self.snapshot.range::<&[u8], _>(&self.keyspace, (start, end));
+        (!is_empty_range(start, end)).then(range).into_iter().flatten().map(pair)
+    }
+}
+
+impl KeyValueView for FjallSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        Ok(self.snapshot.get(&self.keyspace, key)?.map(|value| value.to_vec()))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+        self.pairs(start, end).take(limit).collect()
+    }
+
+    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
+        self.pairs(start, end).next_back().transpose()
+    }
+
+    /// A snapshot or an iterator of fjall keeps every later write buffer in memory. An iterator of the tree below it keeps only
+    /// the buffers and files that exist now.
+    fn into_pages(self: Arc<Self>) -> Pages {
+        let AnyTree::Standard(tree) = &self.keyspace.tree else { unreachable!("keys and values are not separated") };
+        let mut pairs = tree.create_range::<&[u8], _>(&(..), self.snapshot.seqno(), None).map(|pair| {
+            let (key, value) = pair.map_err(::fjall::Error::Storage)?;
+            Ok((key.to_vec(), value.to_vec()))
+        });
+        Box::new(std::iter::from_fn(move || {
+            let page: Result<Pairs, _> = pairs.by_ref().take(PAGE_PAIRS).collect();
+            (!page.as_ref().is_ok_and(Vec::is_empty)).then_some(page)
+        }))
+    }
+}
+
+fn pair(guard: Guard) -> Result<Pair, KeyValueError> {
+    let (key, value) = guard.into_inner()?;
+    Ok((key.to_vec(), value.to_vec()))
+}
+
+impl From<::fjall::Error> for KeyValueError {
+    fn from(error: ::fjall::Error) -> KeyValueError {
+        match error {
+            ::fjall::Error::Io(error) | ::fjall::Error::Storage(::fjall::LsmError::Io(error)) => {
+                if is_damage(&error) {
+                    KeyValueError::Damaged(Box::new(error))
+                } else {
+                    KeyValueError::Io(error)
+                }
+            }
+            ::fjall::Error::Locked => KeyValueError::Io(io::ErrorKind::ResourceBusy.into()),
+            // fjall does not say what had failed.
+            ::fjall::Error::Poisoned => KeyValueError::Io(io::Error::other("the store has failed before")),
+            error => KeyValueError::Damaged(Box::new(error)),
+        }
+    }
+}
+
+/// Returns true if an I/O error of fjall means that a file is missing, incomplete or unreadable. Other errors, such as a
+/// full disk or too many open files, say nothing about the files.
+fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind as Kind;
+    match error.raw_os_error() {
+        Some(number) => {
+            number == Errno::IO.raw_os_error()
+                || matches!(
+                    error.kind(),
+                    Kind::NotFound | Kind::AlreadyExists | Kind::IsADirectory | Kind::NotADirectory
+                )
+        }
+        None => matches!(error.kind(), Kind::UnexpectedEof | Kind::InvalidData | Kind::InvalidInput | Kind::Other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_value::cached::CachedStore;
+    use crate::key_value::conformance;
+    use ::fjall::AbstractTree;
+    use std::ops::Range;
+
+    #[test]
+    fn a_fjall_store_conforms() {
+        let directory = tempfile::tempdir().unwrap();
+        conformance::check(&FjallStores::new(directory.path()));
+    }
+
+    #[test]
+    fn reading_a_whole_snapshot_does_not_keep_later_commits_in_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let fjall = Arc::new(FjallStore::open(directory.path(), ByteCount(0)).unwrap());
+        let store = CachedStore::new(fjall.clone());
+        let write = |keys: Range<u16>, value: u8| {
+            let changes = keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
+            store.commit(Batch { changes }, Durability::Buffered).unwrap();
+        };
+        // The snapshot has a file and a write buffer.
+        write(0..3000, 0);
+        fjall.keyspace.rotate_memtable_and_wait().unwrap();
+        write(3000..3100, 0);
+        let snapshot = store.snapshot();
+        write(0..3200, 1);
+        let mut pages = snapshot.into_pages();
+        let mut pairs = pages.next().unwrap().unwrap();
+        for value in 2..22 {
+            write(0..3200, value);
+            fjall.keyspace.rotate_memtable_and_wait().unwrap();
+        }
+        fjall.keyspace.major_compact().unwrap();
+        let kept = fjall.keyspace.tree.version_free_list_len();
+        assert!(kept < 20, "fjall keeps {kept} versions of the tree, each with its write buffers");
+        pairs.extend(pages.flat_map(Result::unwrap));
+        assert!(pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100]))));
+    }
+
+    #[test]
+    fn only_the_last_store_that_was_set_aside_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let stores = FjallStores::new(directory.path());
+        for name in ["a", "b"] {
+            drop(stores.open(name).unwrap());
+            stores.set_aside(name).unwrap();
+        }
+        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(left, ["b.kv-damaged"]);
+    }
+
+    #[test]
+    fn a_full_disk_is_not_damage_but_an_unreadable_sector_is() {
+        let is_damaged = |error: io::Error| {
+            let error = KeyValueError::from(::fjall::Error::Storage(::fjall::LsmError::Io(error)));
+            matches!(error, KeyValueError::Damaged(_))
+        };
+        for errno in [Errno::NOSPC, Errno::MFILE, Errno::NFILE, Errno::ACCESS, Errno::PERM, Errno::ROFS, Errno::NOMEM] {
+            assert!(!is_damaged(errno.into()), "{errno}");
+        }
+        for errno in [Errno::IO, Errno::NOENT, Errno::EXIST] {
+            assert!(is_damaged(errno.into()), "{errno}");
+        }
+        assert!(is_damaged(io::ErrorKind::UnexpectedEof.into()));
+        for error in [::fjall::Error::Locked, ::fjall::Error::Poisoned] {
+            assert!(matches!(KeyValueError::from(error), KeyValueError::Io(_)));
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_missing_in_the_middle_of_the_journal_is_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let stores = FjallStores::new(directory.path());
+        let path = directory.path().join("s.kv");
+        let mut store = None;
+        // fjall deletes a full journal soon, so this may take several.
+        let journal = (0..1000_u32).find_map(|number| {
+            let mut batch = Batch::new();
+            batch.put(number.to_be_bytes(), vec![7; 1024 * 1024]);
+            let open = store.get_or_insert_with(|| stores.open("s").unwrap());
+            open.commit(batch, Durability::Buffered).unwrap();
+            FullJournal::find(&path).unwrap().pop()?;
+            store = None;
+            FullJournal::find(&path).unwrap().pop()
+        });
+        let journal = journal.unwrap();
+        journal.check().unwrap();
+        let names = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
+        let oldest = names.filter(|path| path.extension().is_some_and(|found| found == "jnl")).min().unwrap();
+        fs::File::options().write(true).open(oldest).unwrap().set_len(journal.end - 1).unwrap();
+        assert!(matches!(stores.open("s"), Err(KeyValueError::Damaged(_))));
+    }
+
+    #[test]
+    fn a_journal_that_cannot_be_read_is_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let stores = FjallStores::new(directory.path());
+        drop(stores.open("s").unwrap());
+        // Directories can be opened like files, but every read fails.
+        fs::create_dir_all(directory.path().join("s.kv/1.jnl/file")).unwrap();
+        fs::write(directory.path().join("s.kv/9.jnl"), "").unwrap();
+        assert!(matches!(stores.open("s"), Err(KeyValueError::Damaged(_))));
+    }
+
+    #[test]
+    fn an_interrupted_removal_is_finished() {
+        let directory = tempfile::tempdir().unwrap();
+        let stores = FjallStores::new(directory.path());
+        drop(stores.open("kept").unwrap());
+        drop(stores.open("gone").unwrap());
+        fs::rename(directory.path().join("gone.kv"), directory.path().join("gone.kv-removed")).unwrap();
+        assert_eq!(stores.names().unwrap(), ["kept"]);
+        assert!(!directory.path().join("gone.kv-removed").exists());
+    }
+}

@@ -1,0 +1,257 @@
+//! The Raft engine: the replicated log and state of the metadata cluster, based on the library openraft.
+//!
+//! The engine owns the log, the metadata state, its snapshots, and the protocol between the members of the cluster. A
+//! [`RaftHandle`] writes commands, reads the state linearizably, and watches the leader. Whoever opens the engine must
+//! also watch [`RaftHandle::failed`], because a failed engine does not recover.
+//!
+//! openraft's types are not used outside this module, on disk or between members, because they change with its
+//! releases. The modules `codec` and `wire` have their own encodings.
+//!
+//! Deliberately absent: the meaning of commands (`dfs_core::meta`), permissions, and retries.
+
+mod agreement;
+pub mod backup;
+mod clock;
+mod codec;
+mod elections;
+mod handle;
+pub mod inspect;
+mod introductions;
+mod log_store;
+mod member_faults;
+mod members;
+mod network;
+mod own_member;
+mod participation;
+mod pending_write;
+mod recovery;
+mod runtime;
+mod serve;
+mod snapshot;
+mod space;
+mod state;
+mod state_machine;
+mod types;
+mod view;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+pub use handle::{InitialiseError, RaftHandle};
+pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
+pub use state::{LogProgress, MemberProgress, RaftState};
+pub use view::StateView;
+pub use wire::RAFT;
+
+use crate::disk::Disk;
+use crate::key_value::KeyValueStores;
+use dfs_core::id::NodeId;
+use dfs_transport::address::HostAddress;
+use dfs_transport::peers::Peers;
+use dfs_transport::world::World;
+use handle::{EngineParts, RunningEngine};
+use log_store::{LogOpenError, LogStore};
+use network::RaftNetwork;
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
+use openraft::{Config, SnapshotPolicy};
+use own_member::OwnMember;
+use state_machine::StateMachine;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use wire::Introduction;
+
+/// The directory of the Raft files, relative to the data directory.
+pub const DIRECTORY: &str = "raft";
+/// Interval of the leader's heartbeats to the other members, in milliseconds.
+const HEARTBEAT_MS: u64 = 100;
+/// How long a member refuses other candidates after it has heard the leader, in milliseconds.
+const LEASE_MS: u64 = 450;
+/// Maximum time to send a snapshot to a member, in milliseconds. The member writes the whole state to its disk in this
+/// time.
+const SNAPSHOT_MS: u64 = 30 * 60 * 1000;
+/// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members that are slightly
+/// behind.
+const KEPT_PART: u64 = 5;
+/// A new member that is at most `snapshot_entries / LAG_PART` entries behind counts as up to date.
+const LAG_PART: u64 = 2;
+/// Minimum number of entries that are purged from the log at a time, unless the log keeps fewer entries.
+const PURGED_ENTRIES: u64 = 256;
+/// Maximum number of entries in one request to append. The log also limits their size in bytes.
+const APPEND_ENTRIES: u64 = 1_024;
+/// Waiting times between retries to reach an unreachable member.
+const BACKOFF: &str = "100ms 200ms 400ms ...500ms";
+
+/// Arguments of [`RaftEngine::open`].
+pub struct OpenRaft<'w> {
+    /// The environment of the node: its source of randomness, and the scope that owns all tasks of the engine.
+    pub world: &'w World,
+    /// The id of this metadata node.
+    pub node: NodeId,
+    /// The address at which the other metadata nodes reach this one.
+    pub address: SocketAddr,
+    /// Further addresses at which other metadata nodes may be found.
+    pub seeds: Vec<HostAddress>,
+    /// Connections to the other metadata nodes.
+    pub peers: Peers,
+    /// The data directory. The Raft files are in its subdirectory `raft`.
+    pub disk: Arc<dyn Disk>,
+    /// The key-value stores of the node. Raft uses those whose names start with `raft-`.
+    pub stores: Arc<dyn KeyValueStores>,
+    /// Minimum number of log entries between two snapshots. A large state waits for a log of the same size in bytes.
+    pub snapshot_entries: u64,
+}
+
+/// The entry point of the Raft engine. See [`RaftEngine::open`].
+#[derive(Debug)]
+pub struct RaftEngine;
+
+/// Why the Raft engine cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum RaftOpenError {
+    /// The disk or a key-value store failed.
+    #[error("the metadata of this node cannot be opened: {0}")]
+    Storage(#[source] io::Error),
+    /// A recovery of this node's metadata was interrupted.
+    #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
+    RecoveryInterrupted,
+    /// The data directory belongs to another metadata node.
+    #[error("the data directory belongs to metadata node {found}; start it under that id, or use another directory")]
+    OtherNode {
+        /// The id of the node that the data directory belongs to.
+        found: NodeId,
+    },
+    /// The Raft log is damaged, or lacks entries that the state needs. No other metadata node leads.
+    #[error(
+        "the Raft log is damaged, or a part of it is missing, and the other metadata nodes have no leader; start them \
+         first, then this node again"
+    )]
+    LogDamaged,
+    /// The entries of the Raft log cannot be applied to the state.
+    #[error(transparent)]
+    State(#[from] RaftFailure),
+    /// openraft did not start for another reason.
+    #[error("Raft did not start: {0}")]
+    Start(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// Why Raft stopped. The process must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RaftFailure {
+    /// Applying a log entry panicked because of a bug. Every restart with the same build fails in the same way.
+    #[error("applying log entry {index} panicked; this build cannot go past it, so restarting does not help")]
+    EntryPanicked {
+        /// The index of the log entry.
+        index: u64,
+    },
+    /// The disk or a key-value store failed.
+    #[error("the Raft log or the metadata state failed on its disk")]
+    Storage,
+    /// The Raft implementation panicked.
+    #[error("Raft panicked")]
+    Panicked,
+    /// Raft was shut down.
+    #[error("Raft was shut down")]
+    Stopped,
+}
+
+impl RaftEngine {
+    /// Opens the log and the state of this metadata node, and starts Raft. A new node then waits until an existing
+    /// cluster contacts it, or until [`RaftHandle::initialise`] creates a cluster.
+    ///
+    /// # Errors
+    /// [`RaftOpenError`] says what the operator has to do.
+    pub async fn open(open: OpenRaft<'_>) -> Result<RaftHandle, RaftOpenError> {
+        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries } = open;
+        let scope = world.scope.clone();
+        let marked = disk.clone();
+        let is_interrupted = scope.blocking(move || recovery::is_interrupted(&*marked)).await;
+        if is_interrupted.map_err(io::Error::from).flatten().map_err(RaftOpenError::Storage)? {
+            return Err(RaftOpenError::RecoveryInterrupted);
+        }
+        let machine = StateMachine::open(&scope, disk.clone(), stores).await.map_err(RaftOpenError::Storage)?;
+        let (applied, membership) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
+        let number = world.entropy.number();
+        let usable = match LogStore::open(&scope, node, disk.clone(), number, applied).await {
+            Ok(mut log) => {
+                let purged = log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
+                // If the state was lost, it can only be restored from a log without a gap.
+                Some(log).filter(|_| purged <= applied)
+            }
+            Err(LogOpenError::Damaged) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let log = match usable {
+            Some(log) => log,
+            None => {
+                let own = Introduction::without_log(node, address);
+                let others = membership.nodes().filter(|(id, _)| id.node != node).map(|(_, member)| member.address);
+                let configured = peers.resolve(&seeds).await;
+                let others: Vec<SocketAddr> =
+                    others.chain(configured.into_iter().filter(|other| *other != address)).collect();
+                // Only if the others work without this log, nothing depends on it.
+                if !introductions::wait_for_leader(&peers, &own, &others).await {
+                    return Err(RaftOpenError::LogDamaged);
+                }
+                LogStore::replace(&scope, node, disk.clone(), number, applied).await?
+            }
+        };
+        let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
+        let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
+        let own = OwnMember::start(config.clone(), network.clone(), log).await?;
+        let entropy = world.entropy.clone();
+        Ok(RunningEngine::start(EngineParts { own, config, network, disk, entropy, address, seeds }))
+    }
+}
+
+/// Creates the directory of the Raft files if it does not exist, and makes its name durable. Otherwise a power failure
+/// could remove the directory, and the node would start with an empty state although its log was purged.
+fn open_directory(disk: &dyn Disk) -> io::Result<()> {
+    disk.create_directory(DIRECTORY)?;
+    disk.sync_directory("")
+}
+
+fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
+    let kept = snapshot_entries / KEPT_PART;
+    let config = Config {
+        cluster_name: "dfs-metadata".to_owned(),
+        heartbeat_interval: HEARTBEAT_MS,
+        // openraft derives the leader's lease from the maximum. It starts no elections itself.
+        election_timeout_min: LEASE_MS * 2 / 3,
+        election_timeout_max: LEASE_MS,
+        enable_pre_vote: Some(true),
+        // `elections` decides when to stand for election.
+        enable_elect: false,
+        // If this were enabled, a leader that lost the end of its log would continue to lead after a restart, without
+        // an election.
+        enable_leader_restore: Some(false),
+        install_snapshot_timeout: SNAPSHOT_MS,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
+        max_in_snapshot_log_to_keep: kept,
+        replication_lag_threshold: snapshot_entries / LAG_PART,
+        purge_batch_size: PURGED_ENTRIES.min(kept),
+        max_payload_entries: APPEND_ENTRIES,
+        max_append_entries: Some(APPEND_ENTRIES),
+        backoff: BACKOFF.to_owned(),
+        ..Config::default()
+    };
+    config.validate()
+}
+
+impl From<LogOpenError> for RaftOpenError {
+    fn from(error: LogOpenError) -> RaftOpenError {
+        match error {
+            LogOpenError::OtherNode(found) => RaftOpenError::OtherNode { found },
+            LogOpenError::Damaged => RaftOpenError::LogDamaged,
+            LogOpenError::Io(error) => RaftOpenError::Storage(error),
+            LogOpenError::Killed(killed) => RaftOpenError::Storage(killed.into()),
+        }
+    }
+}
+
+impl std::fmt::Debug for OpenRaft<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OpenRaft").field("node", &self.node).field("address", &self.address).finish_non_exhaustive()
+    }
+}

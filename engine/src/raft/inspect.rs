@@ -1,0 +1,158 @@
+//! Read-only access to the log and the state of a metadata node, running or stopped, for consistency checks.
+//!
+//! The functions read the files and key-value stores directly, and block the thread.
+
+use super::codec::{self, CodecError, LogIdForm, VoteForm};
+use super::log_store::{ReadLog, decode_entry};
+use super::state_machine::{APPLIED_KEY, read_pointer, store_name};
+use super::types::Payload;
+use crate::disk::Disk;
+use crate::key_value::{self, KeyValueError, KeyValueView};
+use dfs_core::checksum::Digest;
+use dfs_core::id::NodeId;
+use dfs_core::meta::Command;
+use sha2::{Digest as _, Sha256};
+use std::fmt;
+use std::io;
+use std::ops::Bound;
+
+pub use super::view::StoreView;
+
+/// Identifies a Raft log entry by its term and index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogPlace {
+    /// The term of the leader that created the log entry.
+    pub term: u64,
+    /// The index of the entry in the log.
+    pub index: u64,
+}
+
+impl fmt::Display for LogPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {} of term {}", self.index, self.term)
+    }
+}
+
+/// A Raft log entry, as stored on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredEntry {
+    /// The term and the index of the log entry.
+    pub place: LogPlace,
+    /// The SHA-256 of the encoded log entry.
+    pub hash: Digest,
+}
+
+/// The Raft vote that a metadata node has stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredVote {
+    /// The term of the election.
+    pub term: u64,
+    /// The candidate that got the vote.
+    pub node: NodeId,
+    /// True if the candidate is known to have won the election.
+    pub won: bool,
+}
+
+/// The content of a metadata node's Raft log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredLog {
+    /// The metadata node that the log belongs to, or `None` if there is no log yet.
+    pub node: Option<NodeId>,
+    /// The random number that identifies the log. If a node loses its log, its new log gets another number.
+    pub log: u64,
+    /// The last vote of the metadata node.
+    pub vote: Option<StoredVote>,
+    /// The last log entry that was purged.
+    pub purged: Option<LogPlace>,
+    /// The last log entry that is known to be committed.
+    pub committed: Option<LogPlace>,
+    /// The log entries that were requested, in order.
+    pub entries: Vec<StoredEntry>,
+}
+
+impl From<LogIdForm> for LogPlace {
+    fn from(LogIdForm { term, index }: LogIdForm) -> LogPlace {
+        LogPlace { term, index }
+    }
+}
+
+fn damaged(error: CodecError) -> KeyValueError {
+    KeyValueError::Damaged(Box::new(error))
+}
+
+fn place(view: &dyn KeyValueView, key: &[u8]) -> Result<Option<LogPlace>, KeyValueError> {
+    let Some(bytes) = view.get(key)? else { return Ok(None) };
+    Ok(Some(codec::decode::<LogIdForm>(&bytes).map_err(damaged)?.into()))
+}
+
+/// Reads the Raft log in a data directory, with the entries from index `first` on. Returns an empty log if there is
+/// none.
+///
+/// # Errors
+/// The log cannot be read, or is damaged.
+pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
+    let Some(read) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(StoredLog::default()) };
+    let stored = |bytes: Vec<u8>| -> io::Result<StoredEntry> {
+        let id = decode_entry(&bytes)?.log_id;
+        Ok(StoredEntry { place: LogIdForm::from(id).into(), hash: Digest::of(&bytes) })
+    };
+    let vote = |VoteForm { term, committed, node }| StoredVote { term, node: node.node, won: committed };
+    Ok(StoredLog {
+        node: Some(read.head.node),
+        log: read.log,
+        vote: read.head.vote.map(vote),
+        purged: read.head.purged.map(LogPlace::from),
+        committed: read.head.committed.map(LogPlace::from),
+        entries: read.entries(first)?.into_iter().map(stored).collect::<Result<_, _>>()?,
+    })
+}
+
+/// Reads the commands in the Raft log in a data directory, from index `first` on.
+///
+/// # Errors
+/// The log cannot be read, or is damaged.
+pub fn commands(disk: &dyn Disk, first: u64) -> io::Result<Vec<Command>> {
+    let Some(read) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(Vec::new()) };
+    let mut commands = Vec::new();
+    for bytes in read.entries(first)? {
+        if let Payload::Normal(entry) = decode_entry(&bytes)?.payload {
+            commands.push(entry.command);
+        }
+    }
+    Ok(commands)
+}
+
+/// Returns the name of the key-value store that contains the current metadata state.
+///
+/// # Errors
+/// The file with the number of the store cannot be read, or is damaged.
+pub fn state_store(disk: &dyn Disk) -> io::Result<String> {
+    Ok(store_name(read_pointer(disk)?))
+}
+
+/// Returns the last log entry that was applied to a metadata state.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn applied(view: &dyn KeyValueView) -> Result<Option<LogPlace>, KeyValueError> {
+    place(view, &APPLIED_KEY)
+}
+
+/// Returns a SHA-256 of a whole metadata state. Metadata nodes that have applied the same log entries have the same
+/// hash.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn state_hash(view: &dyn KeyValueView) -> Result<Digest, KeyValueError> {
+    let mut hasher = Sha256::new();
+    for page in key_value::pages(view, Bound::Unbounded, Bound::Unbounded) {
+        for part in page?.iter().flat_map(|(key, value)| [key, value]) {
+            hasher.update((part.len() as u64).to_le_bytes());
+            hasher.update(part);
+        }
+    }
+    Ok(Digest(hasher.finalize().into()))
+}
+
+#[cfg(test)]
+mod tests;

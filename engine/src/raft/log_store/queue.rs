@@ -1,0 +1,162 @@
+//! The queue of writes to the Raft log that are not durable yet.
+
+use super::record::Record;
+use crate::raft::types::{LogId, TypeConfig, Vote};
+use openraft::storage::IOFlushed;
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Maximum bytes of entries in one group of writes, unless a single write is larger. Raft limits the length of the
+/// queue.
+const GROUP_BYTES_MAX: usize = 1024 * 1024;
+
+/// The number of recent flushes whose durations are kept. A flush makes one group of writes durable.
+const FLUSHES_KEPT: usize = 4;
+
+/// A flush is overdue after this time, or after [`OVERDUE_FACTOR`] times the usual time if that is longer. The flush that
+/// begins a segment needs three fsyncs.
+const OVERDUE_MIN: Duration = Duration::from_secs(5);
+const OVERDUE_FACTOR: u32 = 4;
+
+/// A change of the Raft log.
+pub(super) enum Change {
+    /// Adds entries at the end of the log. Each has its id and its encoded bytes.
+    Append(Vec<(LogId, Vec<u8>)>),
+    /// Saves the vote of this metadata node.
+    Vote(Vote),
+    /// Removes all entries after this one, or all entries if this is `None`.
+    Truncate(Option<LogId>),
+    /// Removes all entries up to and including this one.
+    Purge(LogId),
+}
+
+impl Change {
+    fn bytes(&self) -> usize {
+        match self {
+            Change::Append(entries) => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
+            Change::Vote(_) | Change::Truncate(_) | Change::Purge(_) => 0,
+        }
+    }
+
+    /// Returns the records to write for this change.
+    pub(super) fn records(&self) -> Vec<Record<'_>> {
+        match self {
+            Change::Append(entries) => entries.iter().map(|(id, bytes)| Record::Entry((*id).into(), bytes)).collect(),
+            Change::Vote(vote) => vec![Record::Vote((*vote).into())],
+            Change::Truncate(after) => vec![Record::Truncate(after.map(Into::into))],
+            Change::Purge(upto) => vec![Record::Purge((*upto).into())],
+        }
+    }
+}
+
+/// A write that is not durable yet. Dropping it reports a failure to Raft, which would otherwise wait for the write
+/// forever.
+pub(super) struct QueuedWrite {
+    pub(super) change: Change,
+    pub(super) sequence: u64,
+    done: Option<IOFlushed<TypeConfig>>,
+}
+
+impl QueuedWrite {
+    /// Reports the outcome of the write to Raft.
+    pub(super) fn complete(mut self, outcome: io::Result<()>) {
+        if let Some(done) = self.done.take() {
+            done.io_completed(outcome);
+        }
+    }
+}
+
+impl Drop for QueuedWrite {
+    fn drop(&mut self) {
+        if let Some(done) = self.done.take() {
+            done.io_completed(Err(io::Error::other("a write of the Raft log was dropped")));
+        }
+    }
+}
+
+/// The writes to the Raft log that wait for the next group.
+#[derive(Default)]
+pub(super) struct Queue {
+    writes: VecDeque<QueuedWrite>,
+    sequence: u64,
+    /// When the running flush was started. `None` if no flush is running.
+    running: Option<Instant>,
+    /// The durations of the last flushes, the latest first.
+    flushes: VecDeque<Duration>,
+    failed: bool,
+}
+
+impl Queue {
+    /// Returns the sequence number that the next write will get.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.sequence + 1
+    }
+
+    /// Adds a write at the end of the queue. If the log has failed before, the write fails at once.
+    pub(super) fn push(&mut self, change: Change, done: IOFlushed<TypeConfig>) {
+        self.sequence += 1;
+        let write = QueuedWrite { change, sequence: self.sequence, done: Some(done) };
+        if self.failed {
+            write.complete(Err(io::Error::other("the Raft log failed before")));
+        } else {
+            self.writes.push_back(write);
+        }
+    }
+
+    /// Returns the number of writes in the queue.
+    pub(super) fn waiting(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Returns true if writes are waiting and no flush is running. The caller must then start a flush.
+    pub(super) fn start(&mut self) -> bool {
+        let start = self.running.is_none() && !self.writes.is_empty();
+        if start {
+            self.running = Some(Instant::now());
+        }
+        start
+    }
+
+    /// Records that the running flush has ended.
+    pub(super) fn finish(&mut self) {
+        let Some(started) = self.running.take() else { return };
+        self.flushes.push_front(started.elapsed());
+        self.flushes.truncate(FLUSHES_KEPT);
+    }
+
+    /// Returns how long a flush takes: the shortest of the last flushes, or the running one if it already takes longer.
+    pub(super) fn flush_time(&self) -> Duration {
+        self.running.map_or(self.usual(), |started| self.usual().max(started.elapsed()))
+    }
+
+    /// Returns true if the running flush takes much longer than a slow disk explains.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.running.is_some_and(|started| started.elapsed() > OVERDUE_MIN.max(self.usual() * OVERDUE_FACTOR))
+    }
+
+    fn usual(&self) -> Duration {
+        self.flushes.iter().min().copied().unwrap_or_default()
+    }
+
+    /// Removes the next group of writes from the queue, in order. A truncation always starts a new group, because
+    /// entries before and after it can have the same indexes.
+    pub(super) fn take_group(&mut self) -> Vec<QueuedWrite> {
+        let mut bytes = 0;
+        let fits = self.writes.iter().enumerate().take_while(|(position, write)| {
+            bytes += write.change.bytes();
+            bytes <= GROUP_BYTES_MAX && (*position == 0 || !matches!(write.change, Change::Truncate(_)))
+        });
+        let count = fits.count().max(1).min(self.writes.len());
+        self.writes.drain(..count).collect()
+    }
+
+    /// Fails all writes in the queue, and all later ones.
+    pub(super) fn fail(&mut self) {
+        self.failed = true;
+        for write in self.writes.drain(..) {
+            write.complete(Err(io::Error::other("the Raft log failed before")));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads entries of the Raft log: from memory if possible, otherwise from the disk.
+
+use super::super::codec::{self, CodecError, EntryForm};
+use super::super::types::{LogEntry, TypeConfig, Vote};
+use super::LogStore;
+use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
+use futures_util::stream::{self, BoxStream, Stream, TryStreamExt};
+use openraft::storage::RaftLogReader;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+
+pub(in crate::raft) fn encode_entry(entry: &LogEntry) -> Vec<u8> {
+    codec::encode(&EntryForm::from(entry))
+}
+
+pub(in crate::raft) fn decode_entry(bytes: &[u8]) -> Result<LogEntry, CodecError> {
+    codec::decode::<EntryForm>(bytes)?.into_entry()
+}
+
+impl LogStore {
+    /// Returns the entries from index `start` up to, but not including, `end`. Stops before the result exceeds
+    /// `bytes_max`, but returns at least one entry if there is one.
+    pub(in crate::raft) async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+        // Memory is read first. Entries that are not in memory are durable, so the disk has them.
+        let (stored, mut newest) = {
+            let state = self.0.state();
+            let start = start.max(state.purged.map_or(0, |purged| purged.index + 1));
+            let end = end.min(state.last.map_or(0, |last| last.index + 1));
+            if start >= end {
+                return Ok(Vec::new());
+            }
+            let middle = state.tail.first().unwrap_or(end).clamp(start, end);
+            (start..middle, state.tail.read(middle, end, bytes_max))
+        };
+        if stored.is_empty() {
+            return Ok(newest);
+        }
+        let index = self.0.index.clone();
+        let reading = self.0.scope.blocking(move || index.read(stored, bytes_max)).await??;
+        let mut entries = reading.iter().map(|bytes| decode_entry(bytes)).collect::<Result<Vec<_>, _>>()?;
+        // The disk may have none of these entries, if they were purged meanwhile or if the log begins later.
+        let Some(last) = entries.last() else { return Ok(newest) };
+        if bytes_max == usize::MAX {
+            if newest.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1) {
+                return Err(CodecError::Damaged.into());
+            }
+            entries.append(&mut newest);
+        }
+        Ok(entries)
+    }
+}
+
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<LogEntry>, io::Error> {
+        let (start, end) = bounds(&range);
+        self.read(start, end, usize::MAX).await
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(self.0.state().vote)
+    }
+
+    /// Returns as many entries as fit into one message. openraft limits only the number of entries, not their size.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+        self.read(start, end, RAFT_APPEND_BYTES_MAX).await
+    }
+
+    /// Reads the entries in pages, so that they need not all fit into memory at once.
+    async fn entries_stream<R>(
+        &mut self,
+        range: R,
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + openraft::OptionalSend
+    where
+        R: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
+    {
+        let log = self.clone();
+        let pages = stream::try_unfold(bounds(&range), move |(start, end)| {
+            let log = log.clone();
+            async move {
+                let page = log.read(start, end, RAFT_APPEND_BYTES_MAX).await?;
+                let next = page.last().map(|last| (last.log_id.index + 1, end));
+                Ok::<_, io::Error>(next.map(|next| (stream::iter(page.into_iter().map(Ok)), next)))
+            }
+        });
+        let entries: BoxStream<'static, io::Result<LogEntry>> = Box::pin(pages.try_flatten());
+        entries
+    }
+}

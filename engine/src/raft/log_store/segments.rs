@@ -1,0 +1,304 @@
+//! The Raft log on disk: segment files that contain groups of records.
+//!
+//! Segments are numbered, written from beginning to end, and never reused. A new segment is first filled with zeros.
+//! Appending then changes no metadata of the file system, and one flush makes a group durable. Each segment starts with
+//! a [`LogHead`], the state of the log, so that segments whose entries are all purged can be removed.
+//!
+//! Each group is durable before the next one is written. A complete group therefore proves that everything before it
+//! was durable, and [`recovery`](super::recovery) relies on this.
+//!
+//! All functions block the thread. Only the log's worker thread appends; other threads may read at the same time.
+
+use super::group::{self, Found, GroupHeader};
+use super::record::{LogHead, Record, records};
+use crate::disk::buffer::DIRECT_BYTES_MIN;
+use crate::disk::{Disk, DiskFile};
+use crate::raft::codec::{CodecError, LogIdForm};
+use crate::raft::{self, open_directory};
+use dfs_core::id::NodeId;
+use dfs_transport::lock::Mutex;
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The directory of the log segments, relative to the data directory.
+pub(super) const DIRECTORY: &str = "raft/log";
+/// Size of a log segment in bytes.
+pub(super) const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum size in bytes of the groups that one [`Run`] of the index covers. Reading an entry scans its run from the
+/// start.
+const RUN_BYTES: u64 = 64 * 1024;
+
+/// Returns the path of the log segment with this number, relative to the data directory.
+pub(super) fn path(number: u64) -> String {
+    format!("{DIRECTORY}/{number:016x}")
+}
+
+/// A segment file of the Raft log.
+pub(super) struct Segment {
+    pub number: u64,
+    pub file: Arc<dyn DiskFile>,
+    pub length: u64,
+}
+
+/// The segment files of the Raft log.
+pub(super) struct Segments {
+    pub disk: Arc<dyn Disk>,
+    /// The random number that identifies the log.
+    pub log: u64,
+    /// Size of a new segment in bytes. A single larger group gets a larger segment.
+    pub segment_bytes: u64,
+    /// The segments in ascending order of their numbers. New groups are written to the last one.
+    pub segments: VecDeque<Segment>,
+    /// Offset in the last segment at which the next group starts.
+    pub end: u64,
+    /// The checksum of the last group.
+    pub previous: u32,
+    /// The state of the log after the last group.
+    pub head: LogHead,
+    pub index: Arc<Index>,
+}
+
+impl Segments {
+    /// Creates an empty log with segments of `segment_bytes`. `log` is a random number that identifies the log.
+    pub(super) fn create(disk: Arc<dyn Disk>, log: u64, node: NodeId, segment_bytes: u64) -> io::Result<Segments> {
+        open_directory(&*disk)?;
+        disk.create_directory(DIRECTORY)?;
+        disk.sync_directory(raft::DIRECTORY)?;
+        let (segments, head, index) = (VecDeque::new(), LogHead::new(node), Arc::default());
+        let mut created = Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
+        created.begin_segment(0, 0)?;
+        Ok(created)
+    }
+
+    /// Appends a group of records, and returns when the group is durable. `committed` is the last entry that Raft
+    /// considers committed; it may not be durable on this node yet.
+    ///
+    /// # Errors
+    /// The disk failed. The log must not be used again.
+    pub(super) fn append(&mut self, mut group: Vec<Record<'_>>, committed: Option<LogIdForm>) -> io::Result<()> {
+        let mut head = self.head;
+        for record in &group {
+            apply(&mut head, record)?;
+        }
+        // Only entries that this log contains are recorded as committed, because a restart expects to find them all.
+        let committed = committed.min(head.last);
+        if let Some(committed) = committed.filter(|committed| head.committed.is_none_or(|known| known < *committed)) {
+            group.push(Record::Committed(committed));
+            head.committed = Some(committed);
+        }
+        let mut payload = Vec::new();
+        group.iter().for_each(|record| record.write(&mut payload));
+        let bytes = group::group_bytes(payload.len()) as u64;
+        let segment = self.segments.back().expect("a log has a segment");
+        if self.end + bytes > segment.length {
+            self.begin_segment(segment.number + 1, bytes)?;
+        }
+        let offset = self.end;
+        self.write_group(&payload)?;
+        self.head = head;
+        let segment = self.segments.back().expect("a log has a segment");
+        group.iter().for_each(|record| self.index.apply(record, segment, offset));
+        self.remove_purged()
+    }
+
+    /// Writes a group after the last one, and makes it durable.
+    fn write_group(&mut self, payload: &[u8]) -> io::Result<()> {
+        let segment = self.segments.back().expect("a log has a segment");
+        let header = GroupHeader { log: self.log, segment: segment.number, offset: self.end, previous: self.previous };
+        let (group, checksum) = group::encode(&header, payload);
+        segment.file.write_at(self.end, &[IoSlice::new(&group)])?;
+        segment.file.sync_data()?;
+        self.end += group.len() as u64;
+        self.previous = checksum;
+        Ok(())
+    }
+
+    /// Creates the next segment, with room for a group of `bytes`. The file gets its final name only when its content
+    /// is durable.
+    fn begin_segment(&mut self, number: u64, bytes: u64) -> io::Result<()> {
+        let mut payload = Vec::new();
+        Record::Head(self.head).write(&mut payload);
+        let length = self.segment_bytes.max(group::group_bytes(payload.len()) as u64 + bytes);
+        let temporary = format!("{DIRECTORY}/{number:016x}.tmp");
+        let file = self.disk.open(&temporary, true)?;
+        file.set_length(0)?;
+        fill_with_zeros(&*file, 0..length)?;
+        self.segments.push_back(Segment { number, file, length });
+        self.end = 0;
+        self.write_group(&payload)?;
+        self.disk.rename(&temporary, &path(number))?;
+        self.disk.sync_directory(DIRECTORY)
+    }
+
+    /// Removes the segments whose entries are all purged. A log that was never purged keeps all its segments.
+    fn remove_purged(&mut self) -> io::Result<()> {
+        if self.head.purged.is_none() {
+            return Ok(());
+        }
+        let first = self.index.first_segment();
+        while self.segments.len() > 1 && first.is_none_or(|first| self.segments[0].number < first) {
+            let segment = self.segments.pop_front().expect("there are several");
+            self.disk.remove(&path(segment.number))?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes zeros to a range of the file, so that the file system allocates its blocks.
+pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
+    // Larger writes would bypass the page cache, and the first appends would have to read the file.
+    static ZEROS: [u8; DIRECT_BYTES_MIN / 2] = [0; DIRECT_BYTES_MIN / 2];
+    let mut at = range.start;
+    while at < range.end {
+        let count = (range.end - at).min(ZEROS.len() as u64);
+        file.write_at(at, &[IoSlice::new(&ZEROS[..count as usize])])?;
+        at += count;
+    }
+    Ok(())
+}
+
+/// Updates `head`, the state of the log, with the next record.
+///
+/// # Errors
+/// The record does not match the records before it.
+pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), CodecError> {
+    match record {
+        Record::Head(new) if new == head => {}
+        Record::Entry(id, _) if head.last.is_none_or(|last| last.index + 1 == id.index) => head.last = Some(*id),
+        Record::Head(_) | Record::Entry(..) => return Err(CodecError::Damaged),
+        Record::Vote(vote) => head.vote = Some(*vote),
+        Record::Truncate(after) => head.last = after.or(head.purged),
+        Record::Purge(upto) => {
+            head.purged = Some(*upto);
+            head.last = head.last.max(Some(*upto));
+        }
+        Record::Committed(committed) => head.committed = Some(*committed),
+    }
+    Ok(())
+}
+
+/// Finds log entries on disk. The index stores the position of each [`Run`] of entries, not of each entry.
+#[derive(Default)]
+pub(super) struct Index(Mutex<VecDeque<Run>>);
+
+/// The entries with the indexes `first..=last`. They are stored in consecutive groups of one segment, starting at
+/// `offset`.
+#[derive(Clone)]
+struct Run {
+    first: u64,
+    last: u64,
+    segment: u64,
+    file: Arc<dyn DiskFile>,
+    offset: u64,
+    /// True if the next entry may be added to this run.
+    open: bool,
+}
+
+impl Index {
+    /// Updates the index with a record. `offset` is the position of the record's group in `segment`.
+    pub(super) fn apply(&self, record: &Record<'_>, segment: &Segment, offset: u64) {
+        let mut runs = self.0.lock();
+        match record {
+            Record::Entry(id, _) => {
+                let continues =
+                    |run: &&mut Run| run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES;
+                match runs.back_mut().filter(continues) {
+                    Some(run) => run.last = id.index,
+                    None => runs.push_back(Run {
+                        first: id.index,
+                        last: id.index,
+                        segment: segment.number,
+                        file: segment.file.clone(),
+                        offset,
+                        open: true,
+                    }),
+                }
+            }
+            Record::Truncate(after) => {
+                let kept = after.map_or(0, |after| after.index + 1);
+                while runs.back().is_some_and(|run| run.first >= kept) {
+                    runs.pop_back();
+                }
+                if let Some(run) = runs.back_mut() {
+                    run.last = run.last.min(kept - 1);
+                    run.open = false;
+                }
+            }
+            Record::Purge(upto) => {
+                while runs.front().is_some_and(|run| run.last <= upto.index) {
+                    runs.pop_front();
+                }
+            }
+            Record::Head(_) | Record::Vote(_) | Record::Committed(_) => {}
+        }
+    }
+
+    /// Returns the index of the first entry on disk.
+    pub(super) fn first(&self) -> Option<u64> {
+        self.0.lock().front().map(|run| run.first)
+    }
+
+    /// Returns the number of the first segment that still contains an entry.
+    fn first_segment(&self) -> Option<u64> {
+        self.0.lock().front().map(|run| run.segment)
+    }
+
+    /// Returns the encoded entries of a range, in order. Stops before the result exceeds `bytes_max`, but returns at
+    /// least one entry if there is one.
+    pub(super) fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut next = range.start;
+        while next < range.end {
+            let found = {
+                let runs = self.0.lock();
+                let position = runs.partition_point(|run| run.last < next);
+                runs.get(position).cloned()
+            };
+            let Some(run) = found.filter(|run| run.first < range.end) else { break };
+            let wanted = next.max(run.first)..range.end.min(run.last + 1);
+            next = wanted.end;
+            let mut offset = run.offset;
+            let mut index = run.first;
+            while index < wanted.end {
+                let (payload, end) = read_group(&*run.file, offset)?;
+                offset = end;
+                for record in records(&payload) {
+                    let Record::Entry(id, entry) = record? else { continue };
+                    // The group may start with entries of the previous run.
+                    if id.index != index || index >= wanted.end {
+                        continue;
+                    }
+                    index += 1;
+                    if id.index < wanted.start {
+                        continue;
+                    }
+                    bytes += entry.len();
+                    if bytes > bytes_max && !entries.is_empty() {
+                        return Ok(entries);
+                    }
+                    entries.push(entry.to_vec());
+                }
+            }
+        }
+        Ok(entries)
+    }
+}
+
+/// Reads the group at `offset` of a segment file. Returns its payload and the offset after the group.
+fn read_group(file: &dyn DiskFile, offset: u64) -> io::Result<(Vec<u8>, u64)> {
+    let mut bytes = vec![0; group::SECTOR_BYTES];
+    file.read_at(offset, &mut bytes)?;
+    let header = group::decode_header(&bytes).ok_or(CodecError::Damaged)?;
+    let first = bytes.len();
+    bytes.resize(header.group_bytes(), 0);
+    let rest = &mut bytes[first..];
+    if header.header.offset != offset || file.read_at(offset + first as u64, rest)? != rest.len() {
+        return Err(CodecError::Damaged.into());
+    }
+    match group::read(&bytes, 0) {
+        Found::Group { payload, end, .. } => Ok((payload, offset + end as u64)),
+        Found::Unwritten | Found::Damaged => Err(CodecError::Damaged.into()),
+    }
+}

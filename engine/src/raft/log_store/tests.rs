@@ -1,0 +1,237 @@
+mod durability;
+
+use super::super::state_machine::StateMachine;
+use super::super::types::{Payload, log_id};
+use super::*;
+use crate::chunk_store::tests::machine::Machine;
+use crate::disk::directory::DirectoryDisk;
+use crate::disk::metered::{DiskMeter, MeteredDisk};
+use crate::key_value::KeyValueStores;
+use crate::key_value::fjall::FjallStores;
+use crate::key_value::memory::MemoryStores;
+use dfs_core::checksum::Digest;
+use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, Incarnation};
+use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
+use dfs_core::meta::{Entry, RecordCopies, Tick};
+use dfs_core::time::ClusterTime;
+use dfs_core::wire::membership::LateReport;
+use dfs_transport::world::World;
+use openraft::StorageError;
+use openraft::storage::RaftLogReader;
+use openraft::testing::log::{StoreBuilder, Suite};
+use tempfile::TempDir;
+
+const NODE: NodeId = NodeId(1);
+
+/// A data directory for a test.
+struct Site {
+    directory: TempDir,
+    meter: Arc<DiskMeter>,
+    world: World,
+}
+
+impl Site {
+    fn new() -> Site {
+        Site { directory: tempfile::tempdir().unwrap(), meter: Arc::default(), world: World::production("test") }
+    }
+
+    async fn open(&self) -> Result<LogStore, LogOpenError> {
+        self.open_as(NODE, None).await
+    }
+
+    async fn open_as(&self, node: NodeId, applied: Option<LogId>) -> Result<LogStore, LogOpenError> {
+        let disk = Arc::new(DirectoryDisk::open(self.directory.path()).unwrap());
+        let mut disk = MeteredDisk::new(disk);
+        disk.meter = self.meter.clone();
+        LogStore::open(&self.world.scope, node, Arc::new(disk), 7, applied).await
+    }
+
+    fn syncs(&self) -> u64 {
+        self.meter.syncs.distribution().counts.iter().sum()
+    }
+}
+
+fn tick(term: u64, index: u64) -> LogEntry {
+    let entry = Entry { leadership: Default::default(), time: ClusterTime(index), command: Tick.into() };
+    LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
+}
+
+/// Appends entries of term 1. Returns a future that waits until they are durable.
+async fn begin_append(
+    log: &mut LogStore,
+    indices: std::ops::RangeInclusive<u64>,
+) -> impl Future<Output = io::Result<()>> + use<> {
+    let (done, durable) = TypeConfig::oneshot();
+    log.append(indices.map(|index| tick(1, index)), IOFlushed::signal(done)).await.unwrap();
+    async move { durable.await.expect("every write is completed") }
+}
+
+async fn append(log: &mut LogStore, indices: std::ops::RangeInclusive<u64>) {
+    begin_append(log, indices).await.await.unwrap();
+}
+
+async fn indices(log: &mut LogStore) -> Vec<u64> {
+    let entries = log.try_get_log_entries(0..u64::MAX).await.unwrap();
+    entries.into_iter().map(|entry| entry.log_id.index).collect()
+}
+
+struct Builder {
+    in_memory: bool,
+}
+
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
+        let directory = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
+        let stores: Arc<dyn KeyValueStores> = if self.in_memory {
+            Arc::new(MemoryStores::default())
+        } else {
+            Arc::new(FjallStores::new(directory.path()))
+        };
+        let scope = Scope::current().expect("the suite runs in a scope");
+        let machine = StateMachine::open(&scope, disk.clone(), stores.clone()).await.unwrap();
+        let log = LogStore::open(&scope, NodeId(0), disk, 7, None).await.unwrap();
+        Ok((directory, log, machine))
+    }
+}
+
+#[tokio::test]
+async fn log_and_state_do_what_openraft_asks_of_them_in_memory() {
+    let world = World::production("test");
+    world.scope.enter(Suite::test_all(Builder { in_memory: true })).await.unwrap();
+}
+
+#[tokio::test]
+async fn log_and_state_do_what_openraft_asks_of_them_on_fjall() {
+    let world = World::production("test");
+    world.scope.enter(Suite::test_all(Builder { in_memory: false })).await.unwrap();
+}
+
+#[tokio::test]
+async fn writes_that_wait_for_the_disk_share_one_flush() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    let before = site.syncs();
+    let mut waiting = Vec::new();
+    let (release, held) = std::sync::mpsc::channel::<()>();
+    log.0.lane.post(move || held.recv().is_ok(), |_| ());
+    for index in 1..=64 {
+        waiting.push(begin_append(&mut log, index..=index).await);
+    }
+    let readable = indices(&mut log).await;
+    assert_eq!(readable, (1..=64).collect::<Vec<_>>(), "entries are readable before they are durable");
+    release.send(()).unwrap();
+    for durable in waiting {
+        durable.await.unwrap();
+    }
+    assert_eq!(site.syncs() - before, 1);
+}
+
+#[tokio::test]
+async fn a_log_opened_again_has_everything() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    let vote = Vote::new_committed(3, MemberId { node: NodeId(2), log: 9 });
+    append(&mut log, 1..=10).await;
+    log.purge(log_id(1, 2)).await.unwrap();
+    log.save_vote(&vote).await.unwrap();
+    log.truncate_after(Some(log_id(1, 8))).await.unwrap();
+    log.save_committed(Some(log_id(1, 7))).await.unwrap();
+    append(&mut log, 9..=9).await;
+    drop(log);
+    let mut log = site.open().await.unwrap();
+    let state = log.get_log_state().await.unwrap();
+    assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(1, 2)), Some(log_id(1, 9))));
+    assert_eq!(log.read_vote().await.unwrap(), Some(vote));
+    assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 7)));
+    assert_eq!(indices(&mut log).await, (3..=9).collect::<Vec<_>>());
+    assert_eq!(log.limited_get_log_entries(4, 6).await.unwrap(), [tick(1, 4), tick(1, 5)]);
+}
+
+#[tokio::test]
+async fn nothing_is_called_committed_that_is_not_durable() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    append(&mut log, 1..=3).await;
+    // Raft may commit entries that this log has not written yet, for example because its disk is slow.
+    log.save_committed(Some(log_id(1, 8))).await.unwrap();
+    append(&mut log, 4..=4).await;
+    drop(log);
+    let mut log = site.open().await.unwrap();
+    assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 4)));
+    drop(log);
+}
+
+#[tokio::test]
+async fn committed_entries_are_never_removed_from_the_end() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    append(&mut log, 1..=9).await;
+    log.save_committed(Some(log_id(1, 5))).await.unwrap();
+    assert!(log.truncate_after(Some(log_id(1, 4))).await.is_err());
+    log.truncate_after(Some(log_id(1, 8))).await.unwrap();
+    assert_eq!(indices(&mut log).await, (1..=8).collect::<Vec<_>>());
+    drop(log);
+    // The state may have applied more than the log knows to be committed.
+    let mut log = site.open_as(NODE, Some(log_id(1, 7))).await.unwrap();
+    assert!(log.truncate_after(Some(log_id(1, 6))).await.is_err());
+    log.truncate_after(Some(log_id(1, 7))).await.unwrap();
+}
+
+#[tokio::test]
+async fn one_read_returns_as_many_bytes_as_a_message_carries() {
+    let site = Site::new();
+    let mut log = site.open().await.unwrap();
+    let report = LateReport {
+        chunk: ChunkId { blob: BlobId { file: FileId(1), random: 1 }, index: ChunkIndex(1) },
+        epoch: Epoch(1),
+        length: 1,
+        checksum: Digest([7; 32]),
+        holders: vec![NODE; 200],
+    };
+    let command = RecordCopies { reporter: NODE, incarnation: Incarnation(1), reports: vec![report; 1000] };
+    let large = |index| LogEntry {
+        log_id: log_id(1, index),
+        payload: Payload::Normal(Entry {
+            leadership: Default::default(),
+            time: ClusterTime(0),
+            command: command.clone().into(),
+        }),
+    };
+    let bytes = read::encode_entry(&large(1)).len();
+    let fitting = RAFT_APPEND_BYTES_MAX / bytes;
+    let (done, durable) = TypeConfig::oneshot();
+    log.append((1..=60).map(large), IOFlushed::signal(done)).await.unwrap();
+    durable.await.unwrap().unwrap();
+    for reopened in [false, true] {
+        if reopened {
+            drop(log);
+            log = site.open().await.unwrap();
+        }
+        let read = log.limited_get_log_entries(1, 61).await.unwrap();
+        assert!(read.len().abs_diff(fitting) <= 1, "{} entries of {bytes} bytes", read.len());
+        let last = log.limited_get_log_entries(60, 61).await.unwrap();
+        assert_eq!(last.len(), 1);
+        assert_eq!(indices(&mut log).await.len(), 60);
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_is_gone_is_refused_where_the_state_remembers_it() {
+    let site = Site::new();
+    assert!(matches!(site.open_as(NODE, Some(log_id(1, 1))).await, Err(LogOpenError::Damaged)));
+    site.open().await.unwrap();
+    assert!(matches!(site.open_as(NodeId(2), None).await, Err(LogOpenError::OtherNode(NODE))));
+}
+
+#[tokio::test]
+async fn a_log_that_cannot_write_fails_all_writes_from_then_on() {
+    let machine = Machine::new();
+    let world = World::production("test");
+    let mut log = LogStore::open(&world.scope, NODE, machine.disk(), 7, None).await.unwrap();
+    append(&mut log, 1..=1).await;
+    machine.fail_syncs();
+    assert!(begin_append(&mut log, 2..=2).await.await.is_err());
+    assert!(begin_append(&mut log, 3..=3).await.await.is_err());
+    assert!(log.save_vote(&Vote::new(1, MemberId::default())).await.is_err());
+}

@@ -1,0 +1,384 @@
+//! Recovers the metadata cluster on one node, after a majority of its members was lost for good.
+//!
+//! The state comes from the node's own files or from a backup. The node becomes the only member with a vote, and the
+//! cluster begins a new history. The other nodes join again with empty data directories.
+//!
+//! A recovery changes several files. A marker file exists meanwhile, and a node with this file does not start.
+
+use super::backup::{self, Backup};
+use super::codec::LogIdForm;
+use super::inspect::LogPlace;
+use super::log_store::{LogOpenError, LogStore, ReadLog};
+use super::state_machine::{self, StateMachine};
+use super::types::{LogId, Member, MemberId, Membership, StoredMembership, Vote, log_id};
+use super::wire::Introduction;
+use super::{RaftOpenError, introductions, open_directory};
+use crate::disk::{Disk, DiskFile};
+use crate::key_value::KeyValueStores;
+use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
+use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
+use dfs_core::meta::{self, NodeRecord};
+use dfs_core::token::TokenSecret;
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::{DescribeNode, NodeMode};
+use dfs_transport::address::HostAddress;
+use dfs_transport::peers::{ConnectionClass, Destination, Peers};
+use dfs_transport::world::World;
+use futures_util::future::join_all;
+use openraft::storage::RaftLogStorage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Exists while a recovery is in progress, and after one was interrupted.
+const MARKER: &str = "raft/recovering";
+/// The number of terms and log entries that a recovery skips. Other metadata nodes may have, or may still write, the next
+/// ones, which must not be mistaken for those of the recovered cluster.
+const SKIPPED_TERMS: u64 = 1 << 20;
+const SKIPPED_ENTRIES: u64 = 1 << 30;
+/// How many storage nodes are asked for their history at once, and how long each may take.
+const ASKED_AT_ONCE: usize = 512;
+const ASK_WITHIN: Duration = Duration::from_secs(3);
+/// The marker's content if the recovery continues with the node's own metadata, and if it restores a backup.
+const OWN: u8 = b'O';
+const RESTORE: u8 = b'R';
+
+/// Arguments of [`RecoverRaft::run`]. No Raft engine may use the data directory.
+pub struct RecoverRaft<'w> {
+    /// The environment of the node: its clock and its source of randomness, and the scope that owns all tasks.
+    pub world: &'w World,
+    /// The id of this metadata node.
+    pub node: NodeId,
+    /// The address at which the other metadata nodes reach this one.
+    pub address: SocketAddr,
+    /// Further addresses at which other metadata nodes may be found.
+    pub seeds: Vec<HostAddress>,
+    /// Connections to the other metadata nodes. A recovery is refused while one of them runs with its metadata.
+    pub peers: Peers,
+    /// The data directory of this node.
+    pub disk: Arc<dyn Disk>,
+    /// The key-value stores of this node.
+    pub stores: Arc<dyn KeyValueStores>,
+    /// The metadata to continue with.
+    pub source: RecoverySource,
+    /// The other metadata nodes that are known to have lost their disks for good.
+    pub lost: BTreeSet<NodeId>,
+}
+
+/// The metadata with which a recovered cluster continues.
+#[derive(Clone)]
+pub enum RecoverySource {
+    /// The metadata in the node's own data directory.
+    Own,
+    /// A backup file. The data directory must contain no metadata.
+    Backup(Arc<dyn DiskFile>),
+    /// Nothing: only report what a recovery with [`RecoverySource::Own`] would continue with.
+    DryRun,
+}
+
+/// The metadata after a recovery, or what it would contain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveredState {
+    /// The term and the index of the last log entry that was recovered. Later changes are lost.
+    pub last: LogPlace,
+    /// Number of files. A dry run does not know the latest changes.
+    pub files: u64,
+    /// Number of uploads that were in progress. They have to start again.
+    pub uploads: u64,
+    /// The other metadata nodes, which have to join again.
+    pub others: Vec<NodeAddress>,
+    /// True if the node's Raft log was damaged, so that its latest changes may be missing.
+    pub log_damaged: bool,
+    /// Number of storage nodes that did not report their history. They refuse the recovered metadata if they know a recovery
+    /// on a machine whose clock was ahead.
+    pub silent_storage: usize,
+}
+
+/// Why the metadata cannot be recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The data directory contains no metadata, and no backup was given.
+    #[error("there is no metadata in the data directory")]
+    Nothing,
+    /// A backup was given, but the data directory contains metadata.
+    #[error("the data directory contains metadata already")]
+    NotEmpty,
+    /// The data directory contains a part of the metadata that cannot be used without the rest.
+    #[error("the metadata in the data directory is incomplete")]
+    Incomplete,
+    /// The restore of a backup was interrupted, and no backup was given this time.
+    #[error("the restore of a backup was interrupted; run the command again with a backup")]
+    RestoreInterrupted,
+    /// Another metadata node runs and has its metadata.
+    #[error("{} is running and has its metadata", NodeName::metadata(*.0))]
+    OtherRuns(NodeId),
+    /// These metadata nodes do not respond, and are not known to be lost.
+    #[error("{} not respond", names(.0))]
+    Silent(Vec<NodeId>),
+    /// The backup is incomplete or damaged.
+    #[error("the backup is damaged or incomplete")]
+    Backup,
+    /// The data directory belongs to another node, or cannot be used.
+    #[error(transparent)]
+    Open(#[from] RaftOpenError),
+    /// The disk or a key-value store failed.
+    #[error("the disk failed: {0}")]
+    Storage(#[from] io::Error),
+}
+
+/// Returns true if a recovery was interrupted.
+pub(super) fn is_interrupted(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(interrupted(disk)?.is_some())
+}
+
+/// Returns what the marker file of an interrupted recovery contains: [`OWN`] or [`RESTORE`].
+fn interrupted(disk: &dyn Disk) -> io::Result<Option<u8>> {
+    let file = match disk.open(MARKER, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let mut kind = [OWN];
+    file.read_at(0, &mut kind)?;
+    Ok(Some(kind[0]))
+}
+
+impl RecoverRaft<'_> {
+    /// Recovers the metadata. Then start the node as usual.
+    ///
+    /// # Errors
+    /// [`RecoveryError`]. Nothing was changed, unless the disk failed. Then repeat the recovery.
+    pub async fn run(self) -> Result<RecoveredState, RecoveryError> {
+        let source = self.source.clone();
+        let (disk, stores) = (self.disk.clone(), self.stores.clone());
+        let restores = matches!(source, RecoverySource::Backup(_));
+        self.blocking(move || match interrupted(&*disk)? {
+            Some(RESTORE) if restores => remove_metadata(&*disk, &*stores).map_err(RecoveryError::from),
+            Some(RESTORE) => Err(RecoveryError::RestoreInterrupted),
+            _ => Ok(()),
+        })
+        .await?;
+        if !restores && !self.has_files().await? {
+            return Err(RecoveryError::Nothing);
+        }
+        let machine = StateMachine::open(&self.world.scope, self.disk.clone(), self.stores.clone()).await?;
+        let members = machine.position().await?.membership;
+        let (log, problem) = self.log().await?;
+        let log_damaged = problem.is_some();
+        let logged = log.as_ref().and_then(|log| log.head.last);
+        match &source {
+            RecoverySource::DryRun => {}
+            RecoverySource::Own => {
+                self.check_log(&machine, log.as_ref())?;
+                self.check_others(&members).await?;
+                self.mark(OWN).await?;
+                self.replay(&machine, log).await?;
+            }
+            RecoverySource::Backup(file) => {
+                if machine.applied().is_some() || logged.is_some() {
+                    return Err(RecoveryError::NotEmpty);
+                }
+                let checked = file.clone();
+                let content = self.blocking(move || backup::verify(checked).map_err(invalid_backup)).await?;
+                self.check_others(&content.members).await?;
+                self.mark(RESTORE).await?;
+                self.restore(&machine, file.clone()).await?;
+            }
+        }
+        let view = machine.view();
+        let position = machine.position().await?;
+        let (Some(last), Some((cluster, _))) = (position.last, meta::cluster(&view).map_err(io::Error::other)?) else {
+            return Err(RecoveryError::Nothing);
+        };
+        let counters = meta::counters(&view).map_err(io::Error::other)?;
+        let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
+        drop(view);
+        let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
+        let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
+        let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
+        let mut recovered = RecoveredState {
+            // A dry run does not apply the log.
+            last: logged.max(Some(LogIdForm::from(last))).unwrap_or(last.into()).into(),
+            files: counters.files,
+            uploads: counters.open_uploads,
+            others: addresses.collect(),
+            log_damaged,
+            silent_storage: 0,
+        };
+        if !matches!(source, RecoverySource::DryRun) {
+            let storage: Vec<NodeRecord> = storage.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
+            let seen = self.histories_of(&storage, cluster.id).await;
+            recovered.silent_storage = storage.len() - seen.len();
+            let history = cluster.history.next(seen, self.world.wall_clock.now(), self.world.entropy.number());
+            self.begin_history(&machine, history, last, others).await?;
+        }
+        drop(machine.close());
+        Ok(recovered)
+    }
+
+    /// Returns true if the data directory has Raft files. A disk that is not mounted has none.
+    async fn has_files(&self) -> Result<bool, RecoveryError> {
+        let disk = self.disk.clone();
+        self.blocking(move || match disk.list(super::DIRECTORY) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            names => Ok(!names?.is_empty()),
+        })
+        .await
+    }
+
+    /// Reads the log up to the first damage. Also returns what is wrong with the log, if anything.
+    async fn log(&self) -> Result<(Option<ReadLog>, Option<LogOpenError>), RecoveryError> {
+        let disk = self.disk.clone();
+        self.blocking(move || Ok(ReadLog::salvage(&*disk).map_err(RaftOpenError::from)?)).await
+    }
+
+    /// Checks that the log belongs to this node and continues the state.
+    fn check_log(&self, machine: &StateMachine, log: Option<&ReadLog>) -> Result<(), RecoveryError> {
+        let Some(head) = log.map(|log| log.head) else { return Ok(()) };
+        if head.node != self.node {
+            return Err(RaftOpenError::OtherNode { found: head.node }.into());
+        }
+        if head.purged.map(|purged| purged.index) > machine.applied() {
+            return Err(RecoveryError::Incomplete);
+        }
+        Ok(())
+    }
+
+    /// Brings the state up to date with the log.
+    async fn replay(&self, machine: &StateMachine, log: Option<ReadLog>) -> Result<(), RecoveryError> {
+        let Some(log) = log.map(Arc::new) else { return Ok(()) };
+        loop {
+            let (read, first) = (log.clone(), machine.applied().map_or(0, |applied| applied + 1));
+            let entries = self.blocking(move || Ok(read.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
+            if entries.is_empty() {
+                return Ok(());
+            }
+            machine.catch_up(entries).await?;
+        }
+    }
+
+    /// Fails if another of these metadata nodes may still have its metadata. It would end when it meets this node.
+    async fn check_others(&self, members: &StoredMembership) -> Result<(), RecoveryError> {
+        let known = members.nodes().filter(|(id, _)| id.node != self.node);
+        let (nodes, addresses): (BTreeSet<NodeId>, BTreeSet<SocketAddr>) =
+            known.map(|(id, member)| (id.node, member.address)).unzip();
+        let configured = self.peers.resolve(&self.seeds).await;
+        let addresses = addresses.into_iter().chain(configured).filter(|other| *other != self.address);
+        let own = Introduction::without_log(self.node, self.address);
+        let mut running = introductions::find_running(&self.peers, &own, addresses.collect()).await;
+        running.remove(&self.node);
+        if let Some(other) = running.values().find(|other| other.cluster.is_some()) {
+            return Err(RecoveryError::OtherRuns(other.member.node));
+        }
+        let silent = nodes.into_iter().filter(|node| !running.contains_key(node) && !self.lost.contains(node));
+        let silent: Vec<NodeId> = silent.collect();
+        if silent.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent)) }
+    }
+
+    /// Returns the history of each of these storage nodes that responds.
+    async fn histories_of(&self, nodes: &[NodeRecord], cluster: ClusterId) -> Vec<History> {
+        let mut histories = Vec::new();
+        for nodes in nodes.chunks(ASKED_AT_ONCE) {
+            let deadline = Instant::now() + ASK_WITHIN;
+            let ask = async |node: &NodeRecord| {
+                let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+                let described = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
+                described.ok()?.cluster.filter(|known| known.id == cluster).map(|known| known.history)
+            };
+            histories.extend(join_all(nodes.iter().map(ask)).await.into_iter().flatten());
+        }
+        histories
+    }
+
+    /// Fills the empty state from a backup.
+    async fn restore(&self, machine: &StateMachine, file: Arc<dyn DiskFile>) -> Result<(), RecoveryError> {
+        let backup = Arc::new(Backup::open(file)?);
+        if let Some(snapshot) = backup.snapshot() {
+            machine.restore(snapshot).await?;
+        }
+        let mut offset = backup.first_entries();
+        loop {
+            let read = backup.clone();
+            let Some((entries, next)) = self.blocking(move || Ok(read.entries_at(offset)?)).await? else {
+                return Ok(());
+            };
+            machine.catch_up(entries).await?;
+            offset = next;
+        }
+    }
+
+    /// Makes this node the only member with a vote, and continues with a new log after the entry `last`.
+    async fn begin_history(
+        &self,
+        machine: &StateMachine,
+        history: History,
+        last: LogId,
+        others: BTreeMap<NodeId, Member>,
+    ) -> Result<(), RecoveryError> {
+        let number = self.world.entropy.number();
+        let me = MemberId { node: self.node, log: number };
+        // No log has the number 0. The leader asks these nodes for their new logs.
+        let members = others.into_iter().map(|(node, member)| (MemberId { node, log: 0 }, member));
+        let members = members.chain([(me, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
+        let members = Membership::new(vec![BTreeSet::from([me])], members).map_err(io::Error::other)?;
+        let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
+        let entry = log_id(term, last.index + SKIPPED_ENTRIES);
+        let secret = TokenSecret(self.world.entropy.bytes());
+        machine.begin_history(history, secret, self.world.wall_clock.now(), entry, members).await?;
+        let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), number, Some(entry)).await;
+        log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, me)).await?;
+        let disk = self.disk.clone();
+        self.blocking(move || {
+            disk.remove(MARKER)?;
+            Ok(disk.sync_directory(super::DIRECTORY)?)
+        })
+        .await
+    }
+
+    /// Creates the marker file, which says what a repeated recovery has to do.
+    async fn mark(&self, kind: u8) -> Result<(), RecoveryError> {
+        let disk = self.disk.clone();
+        self.blocking(move || {
+            open_directory(&*disk)?;
+            let file = disk.open(MARKER, true)?;
+            file.write_at(0, &[IoSlice::new(&[kind])])?;
+            file.sync_data()?;
+            Ok(disk.sync_directory(super::DIRECTORY)?)
+        })
+        .await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
+    ) -> Result<T, RecoveryError> {
+        self.world.scope.blocking(work).await.map_err(io::Error::from)?
+    }
+}
+
+/// Removes the state that an interrupted restore has left.
+fn remove_metadata(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<()> {
+    for name in disk.list(super::DIRECTORY)? {
+        if [state_machine::SNAPSHOT, state_machine::POINTER].contains(&&*format!("{}/{name}", super::DIRECTORY)) {
+            disk.remove(&format!("{}/{name}", super::DIRECTORY))?;
+        }
+    }
+    for name in stores.names().map_err(io::Error::other)? {
+        if state_machine::is_state_store(&name) {
+            stores.remove(&name).map_err(io::Error::other)?;
+        }
+    }
+    Ok(())
+}
+
+/// Lists metadata nodes with the verb that follows, such as `metadata-2 does`.
+fn names(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect();
+    format!("{} {}", names.join(" and "), if nodes.len() == 1 { "does" } else { "do" })
+}
+
+fn invalid_backup(error: io::Error) -> RecoveryError {
+    if error.kind() == io::ErrorKind::InvalidData { RecoveryError::Backup } else { error.into() }
+}

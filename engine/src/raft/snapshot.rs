@@ -1,0 +1,301 @@
+//! Snapshot files: the whole metadata state at one log index, with checksums.
+//!
+//! A file is a sequence of frames. Each frame has a length and a CRC32C (both 32-bit little-endian), a kind, and a
+//! payload. The first frame contains the secret of the metadata nodes. Backups begin after it. Then follow the header
+//! with the [`StatePosition`], and pages of key-value pairs, ordered by key. The last frame contains the number of
+//! pairs, so a file without it is incomplete. All functions block the thread.
+
+use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
+use super::types::{LogId, SnapshotMeta, StoredMembership};
+use crate::disk::{Disk, DiskFile};
+use crate::key_value::{KeyValueError, KeyValueView, Pair, Pairs};
+use dfs_core::checksum::{crc32c, crc32c_append};
+use dfs_core::meta::{self, SECRET_KEY, StateError, StateReader};
+use dfs_core::position::LogPosition;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+/// The first key that the Raft engine uses for its own data. A snapshot contains only the keys before this one.
+pub(super) const OWN_KEYS: [u8; 1] = [0xF0];
+
+const FRAME_HEADER_BYTES: usize = 9;
+/// Maximum payload in bytes of a frame, a part of the snapshot file with its own checksum. Frames with key-value pairs
+/// are much smaller, unless a single pair is large.
+const FRAME_BYTES_MAX: u32 = 16 * 1024 * 1024;
+/// Size in bytes at which a page of key-value pairs is complete. Each page is written as one frame.
+const PAGE_BYTES: usize = 256 * 1024;
+
+const SECRET: u8 = b'S';
+const HEADER: u8 = b'H';
+const PAGE: u8 = b'P';
+const END: u8 = b'E';
+
+/// The position of a metadata state in the Raft log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct StatePosition {
+    /// The id of the last applied log entry.
+    pub last: Option<LogId>,
+    /// The cluster's members, as of the last applied log entry.
+    pub membership: StoredMembership,
+    /// The total size of all applied log entries since the start of the cluster, in bytes.
+    pub log_bytes: u64,
+    /// The digest of the changes that all applied log entries have made. See [`agreement`](super::agreement).
+    pub digest: u64,
+}
+
+impl StatePosition {
+    /// Converts the position to openraft's type, which has only the last log entry and the members.
+    pub(super) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone() }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct SnapshotHeader {
+    last: Option<LogIdForm>,
+    membership: StoredMembershipForm,
+    log_bytes: u64,
+    digest: u64,
+}
+
+/// An open snapshot file. The file stays readable when a newer snapshot replaces it.
+#[derive(Clone)]
+pub(super) struct SnapshotFile {
+    pub(super) file: Arc<dyn DiskFile>,
+    pub(super) length: u64,
+    /// The offset of the header, after the secret. Zero if the file has no secret.
+    pub(super) header: u64,
+}
+
+impl fmt::Debug for SnapshotFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SnapshotFile({} bytes)", self.length)
+    }
+}
+
+/// Writes a snapshot file frame by frame.
+pub(super) struct SnapshotWriter {
+    file: Arc<dyn DiskFile>,
+    offset: u64,
+    header: u64,
+    pairs: u64,
+}
+
+impl SnapshotWriter {
+    /// Creates a snapshot file at `path`, or overwrites an existing one, and writes the header. `secret` is the value of
+    /// [`SECRET_KEY`], which the pages must not contain.
+    pub(super) fn create(
+        disk: &dyn Disk,
+        path: &str,
+        position: &StatePosition,
+        secret: Option<Vec<u8>>,
+    ) -> io::Result<SnapshotWriter> {
+        let file = disk.open(path, true)?;
+        file.set_length(0)?;
+        let mut writer = SnapshotWriter { file, offset: 0, header: 0, pairs: 0 };
+        writer.frame(SECRET, &codec::encode(&secret))?;
+        writer.header = writer.offset;
+        let StatePosition { last, membership, log_bytes, digest } = position;
+        let last = last.map(LogIdForm::from);
+        let header = SnapshotHeader { last, membership: membership.into(), log_bytes: *log_bytes, digest: *digest };
+        writer.frame(HEADER, &codec::encode(&header))?;
+        Ok(writer)
+    }
+
+    /// Appends a page of key-value pairs. Their keys must be greater than all earlier ones.
+    pub(super) fn page(&mut self, pairs: &Pairs) -> io::Result<()> {
+        self.pairs += pairs.len() as u64;
+        self.frame(PAGE, &codec::encode(pairs))
+    }
+
+    /// Completes the snapshot file and makes it durable.
+    pub(super) fn finish(mut self) -> io::Result<SnapshotFile> {
+        self.frame(END, &codec::encode(&self.pairs))?;
+        self.file.sync_data()?;
+        Ok(SnapshotFile { file: self.file, length: self.offset, header: self.header })
+    }
+
+    fn frame(&mut self, kind: u8, payload: &[u8]) -> io::Result<()> {
+        let header = frame_header(kind, payload)?;
+        self.file.write_at(self.offset, &[IoSlice::new(&header), IoSlice::new(payload)])?;
+        self.offset += (FRAME_HEADER_BYTES + payload.len()) as u64;
+        Ok(())
+    }
+}
+
+impl SnapshotFile {
+    /// Opens the snapshot file at `path` without checking its content.
+    pub(super) fn open(disk: &dyn Disk, path: &str) -> io::Result<SnapshotFile> {
+        SnapshotFile::of(disk.open(path, false)?)
+    }
+
+    /// Uses an open file without checking its content.
+    pub(super) fn of(file: Arc<dyn DiskFile>) -> io::Result<SnapshotFile> {
+        let length = file.length()?;
+        let mut snapshot = SnapshotFile { file, length, header: 0 };
+        match snapshot.frame_at(0) {
+            Ok((SECRET, _, next)) => snapshot.header = next,
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+            // A file from a backup, or a damaged one, whose header cannot be read later.
+            Ok(_) | Err(_) => {}
+        }
+        Ok(snapshot)
+    }
+
+    /// Reads the position of the state from the header of the snapshot.
+    pub(super) fn position(&self) -> io::Result<StatePosition> {
+        let (kind, payload, _) = self.frame_at(self.header)?;
+        if kind != HEADER {
+            return Err(CodecError::Damaged.into());
+        }
+        let SnapshotHeader { last, membership, log_bytes, digest } = codec::decode(&payload)?;
+        Ok(StatePosition { last: last.map(LogId::from), membership: membership.try_into()?, log_bytes, digest })
+    }
+
+    /// Returns the value of [`SECRET_KEY`], or `None` if the snapshot comes from a backup.
+    pub(super) fn secret(&self) -> io::Result<Option<Vec<u8>>> {
+        if self.header == 0 { Ok(None) } else { Ok(codec::decode(&self.frame_at(0)?.1)?) }
+    }
+
+    /// Passes all key-value pairs of the snapshot to `take` in pages, except the secret. Then checks that no pair is
+    /// missing.
+    pub(super) fn pages(&self, mut take: impl FnMut(Pairs) -> io::Result<()>) -> io::Result<()> {
+        let (_, _, mut offset) = self.frame_at(self.header)?;
+        let mut count = 0;
+        loop {
+            let (kind, payload, next) = self.frame_at(offset)?;
+            offset = next;
+            match kind {
+                PAGE => {
+                    let pairs: Pairs = codec::decode(&payload)?;
+                    count += pairs.len() as u64;
+                    take(pairs)?;
+                }
+                END if codec::decode::<u64>(&payload)? == count && offset == self.length => return Ok(()),
+                _ => return Err(CodecError::Damaged.into()),
+            }
+        }
+    }
+
+    /// Reads and checks the whole snapshot file, and returns the log id and the members of the cluster from its header.
+    pub(super) fn verify(&self) -> io::Result<SnapshotMeta> {
+        let position = self.position()?;
+        self.secret()?;
+        self.pages(|_| Ok(()))?;
+        Ok(position.meta())
+    }
+
+    /// Returns true if the state in the snapshot has all log entries up to `position`.
+    pub(super) fn has_position(&self, position: LogPosition) -> io::Result<bool> {
+        meta::has_position(self, position).map_err(io::Error::other)
+    }
+
+    /// Reads up to `bytes_max` bytes at `offset`, without interpreting them.
+    pub(super) fn read_part(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; left.min(bytes_max)];
+        self.read_exactly(offset, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Returns the bytes of whole frames from `offset` on, and checks them. Stops after `bytes_min` bytes, or at the end.
+    pub(super) fn read_frames(&self, offset: u64, bytes_min: usize) -> io::Result<Vec<u8>> {
+        let (mut bytes, mut offset) = (Vec::new(), offset);
+        while bytes.len() < bytes_min && offset < self.length {
+            let (kind, payload, next) = self.frame_at(offset)?;
+            bytes.extend(frame_header(kind, &payload)?);
+            bytes.extend(payload);
+            offset = next;
+        }
+        Ok(bytes)
+    }
+
+    /// Reads the frame at `offset`. Returns its kind, its payload, and the offset of the next frame.
+    pub(super) fn frame_at(&self, offset: u64) -> io::Result<(u8, Vec<u8>, u64)> {
+        let mut header = [0; FRAME_HEADER_BYTES];
+        self.read_exactly(offset, &mut header)?;
+        let [l0, l1, l2, l3, c0, c1, c2, c3, kind] = header;
+        let length = u32::from_le_bytes([l0, l1, l2, l3]);
+        let start = offset + FRAME_HEADER_BYTES as u64;
+        let end = start + u64::from(length);
+        if length > FRAME_BYTES_MAX || end > self.length {
+            return Err(CodecError::Damaged.into());
+        }
+        let mut payload = vec![0; length as usize];
+        self.read_exactly(start, &mut payload)?;
+        if checksum(kind, &payload) != u32::from_le_bytes([c0, c1, c2, c3]) {
+            return Err(CodecError::Damaged.into());
+        }
+        Ok((kind, payload, end))
+    }
+
+    fn read_exactly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        match self.file.read_at(offset, buffer)? {
+            read if read == buffer.len() => Ok(()),
+            _ => Err(CodecError::Damaged.into()),
+        }
+    }
+}
+
+/// Each call reads the whole file.
+impl StateReader for SnapshotFile {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(self.scan(Bound::Included(key), Bound::Included(key), 1)?.pop().map(|(_, value)| value))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        let mut found = Pairs::new();
+        let is_wanted = |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
+        let read = self.pages(|pairs| {
+            let missing = limit - found.len();
+            found.extend(pairs.into_iter().filter(is_wanted).take(missing));
+            Ok(())
+        });
+        read.map_err(KeyValueError::Io)?;
+        Ok(found)
+    }
+}
+
+/// Encodes a frame: a part of a file with its own checksum.
+pub(super) fn encode_frame(kind: u8, payload: &[u8]) -> io::Result<Vec<u8>> {
+    Ok([&frame_header(kind, payload)?, payload].concat())
+}
+
+fn frame_header(kind: u8, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER_BYTES]> {
+    let length = u32::try_from(payload.len()).ok().filter(|length| *length <= FRAME_BYTES_MAX);
+    let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::FileTooLarge))?;
+    let mut header = [0; FRAME_HEADER_BYTES];
+    header[..4].copy_from_slice(&length.to_le_bytes());
+    header[4..8].copy_from_slice(&checksum(kind, payload).to_le_bytes());
+    header[8] = kind;
+    Ok(header)
+}
+
+fn checksum(kind: u8, payload: &[u8]) -> u32 {
+    crc32c_append(crc32c(&[kind]), payload)
+}
+
+/// Passes all key-value pairs of a metadata state to `take` in pages, except the secret.
+pub(super) fn state_pages(
+    view: Arc<dyn KeyValueView>,
+    mut take: impl FnMut(&Pairs) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut page = Pairs::new();
+    let mut bytes = 0;
+    let is_state = |(key, _): &Pair| key[..] < OWN_KEYS[..] && *key != SECRET_KEY;
+    for found in view.into_pages() {
+        for (key, value) in found.map_err(io::Error::other)?.into_iter().filter(is_state) {
+            bytes += key.len() + value.len();
+            page.push((key, value));
+            if bytes >= PAGE_BYTES {
+                take(&page)?;
+                page.clear();
+                bytes = 0;
+            }
+        }
+    }
+    if page.is_empty() { Ok(()) } else { take(&page) }
+}

@@ -1,0 +1,442 @@
+//! The replicated metadata state in a key-value store: applies log entries, takes snapshots and installs them.
+//!
+//! The state is in the store `raft-state-<n>`, and a small pointer file contains the current number *n*. A snapshot is
+//! installed into a new store, which then replaces the current one atomically.
+//!
+//! The store is derived data. If it is damaged, the next start fills a new one from the last snapshot file, and Raft
+//! applies the log after that snapshot. The log is therefore purged only up to a snapshot file that was read back.
+//!
+//! Entries are applied in batches, each of which also contains the id of its last entry. Batches are not synced. After
+//! a power failure the state may be older, and is updated from the durable log. Taking a snapshot makes the state
+//! durable before the log is purged.
+//!
+//! A snapshot contains the whole state, so a new one is only written once the log has grown as much as the state is
+//! large. The cost of snapshots is thus in proportion to the log, and the log stays in proportion to the state.
+//!
+//! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does so on every
+//! metadata node and after every restart. Such a failure is therefore reported differently from a disk failure.
+
+mod install;
+mod recovery;
+mod snapshot_check;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub(super) use install::{POINTER, SNAPSHOT, is_state_store, read_pointer, store_name};
+
+use super::RaftFailure;
+use super::agreement::{self, Checkpoints};
+use super::codec::{self, EntryForm, LogIdForm, StoredMembershipForm};
+use super::snapshot::{SnapshotFile, SnapshotWriter, StatePosition, state_pages};
+use super::types::{Applied, LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use super::view::{StateView, StoreView};
+use super::wire::AppliedPosition;
+use crate::disk::Disk;
+use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
+use dfs_core::id::ClusterIdentity;
+use dfs_core::meta::{self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
+use dfs_core::settings::ClusterSettings;
+use dfs_core::time::ClusterTime;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::{Lane, Scope};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use snapshot_check::SnapshotRequests;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
+
+/// The key of the id of the last applied log entry.
+pub(super) const APPLIED_KEY: [u8; 1] = [0xF0];
+/// The key of the cluster's members, as of the last applied log entry.
+const MEMBERSHIP_KEY: [u8; 1] = [0xF1];
+/// The key of the total size of all applied log entries, in bytes. Every complete store has it: a new store gets it last.
+const LOG_BYTES_KEY: [u8; 1] = [0xF2];
+/// The key of the digest of the changes that all applied log entries have made. See [`agreement`].
+const DIGEST_KEY: [u8; 1] = [0xF3];
+/// Log entries are applied in batches. A batch ends when its entries can change this many files or chunks, because reads wait
+/// for it.
+const BATCH_CHANGES: usize = 64;
+
+/// Frequently used values of the metadata state, kept in memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct StateSummary {
+    /// The index of the last applied log entry.
+    pub applied: Option<u64>,
+    /// The total size of all applied log entries since the start of the cluster, in bytes.
+    pub log_bytes: u64,
+    /// The digest of the changes that all applied log entries have made. See [`agreement`].
+    pub digest: u64,
+    /// The cluster time, a replicated clock.
+    pub time: ClusterTime,
+    /// How far the history of the metadata has come.
+    pub history: HistoryProgress,
+    /// The identity of the cluster, or `None` if the cluster is not initialised.
+    pub cluster: Option<ClusterIdentity>,
+    /// The cluster-wide settings, or `None` if the cluster is not initialised.
+    pub settings: Option<ClusterSettings>,
+    /// The registered storage nodes.
+    pub storage_nodes: Arc<StorageNodes>,
+}
+
+/// A handle to the state machine. Clones refer to the same one.
+#[derive(Clone)]
+pub(super) struct StateMachine(Arc<Shared>);
+
+struct Shared {
+    scope: Scope,
+    lane: Lane,
+    disk: Arc<dyn Disk>,
+    stores: Arc<dyn KeyValueStores>,
+    /// The current store of the state, or `None` after the shutdown of the engine.
+    state: Mutex<Option<Arc<StateStore>>>,
+    /// What readers see of the state. It changes together with `summary`.
+    view: Mutex<StateView>,
+    /// Stores that a snapshot has replaced, but that are still being read.
+    retired: Mutex<Vec<Arc<StateStore>>>,
+    snapshot: Mutex<Option<CurrentSnapshot>>,
+    /// Held while the snapshot file is replaced. This waits for the disk, so only worker threads take it.
+    replacing: Mutex<()>,
+    requests: SnapshotRequests,
+    /// The latest digests to compare with those of other metadata nodes.
+    checkpoints: Mutex<Checkpoints>,
+    /// The number of the next temporary file.
+    files: AtomicU64,
+    summary: watch::Sender<StateSummary>,
+    failure: Mutex<Option<RaftFailure>>,
+}
+
+/// A key-value store that contains the metadata state.
+pub(super) struct StateStore {
+    number: u64,
+    pub(super) store: Arc<dyn KeyValue>,
+}
+
+/// The newest snapshot file, which was read back completely.
+#[derive(Clone)]
+struct CurrentSnapshot {
+    position: StatePosition,
+    file: SnapshotFile,
+}
+
+impl CurrentSnapshot {
+    fn into_openraft(self) -> openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile> {
+        openraft::Snapshot { meta: self.position.meta(), snapshot: self.file }
+    }
+}
+
+/// Returns true if the log since the last snapshot is at least as large as that snapshot. Both sizes are in bytes.
+fn snapshot_is_due(log_bytes: u64, snapshot_bytes: u64) -> bool {
+    log_bytes >= snapshot_bytes
+}
+
+impl StateMachine {
+    /// Returns a snapshot of the current metadata state.
+    pub(super) fn view(&self) -> StateView {
+        self.0.view.lock().clone()
+    }
+
+    /// Shows the present content of the store to readers. `summary` must describe it.
+    fn publish(&self, summary: StateSummary) {
+        let mut view = self.0.view.lock();
+        *view = StateView::new(self.0.state.lock().clone(), summary.storage_nodes.clone());
+        self.0.summary.send_replace(summary);
+    }
+
+    /// Returns the registered storage nodes.
+    pub(super) fn storage_nodes(&self) -> Arc<StorageNodes> {
+        self.0.summary.borrow().storage_nodes.clone()
+    }
+
+    /// Returns how far the history of the metadata has come.
+    pub(super) fn history(&self) -> HistoryProgress {
+        self.0.summary.borrow().history
+    }
+
+    /// Returns the last applied log entry, or `None` if there is none.
+    pub(super) fn applied_position(&self) -> Option<AppliedPosition> {
+        let summary = self.0.summary.borrow();
+        Some(AppliedPosition { index: summary.applied?, position: summary.history.position })
+    }
+
+    /// Returns the number of jobs that wait for the worker thread.
+    pub(super) fn waiting(&self) -> usize {
+        self.0.lane.waiting()
+    }
+
+    /// Returns a receiver that is notified whenever the summary of the state changes.
+    pub(super) fn summary(&self) -> watch::Receiver<StateSummary> {
+        self.0.summary.subscribe()
+    }
+
+    /// Takes a snapshot if the state has applied entries after `last`, the last entry in the log. The log may have lost
+    /// its end by a failed fsync. openraft then purges the log up to the state, and the snapshot ensures that the state
+    /// does not go back behind that point.
+    pub(super) async fn outlive_log(&self, last: Option<u64>) -> io::Result<()> {
+        if last >= self.applied() {
+            return Ok(());
+        }
+        let mut builder = self.clone().get_snapshot_builder().await;
+        builder.build_snapshot().await.map(drop)
+    }
+
+    /// Returns why the state machine failed, or `None` if it did not fail.
+    pub(super) fn failure(&self) -> Option<RaftFailure> {
+        *self.0.failure.lock()
+    }
+
+    /// Closes the key-value stores of the state. Views keep the current store open until they are dropped, which the
+    /// returned reference shows.
+    pub(super) fn close(&self) -> Weak<StateStore> {
+        self.0.retired.lock().clear();
+        let state = self.0.state.lock().take();
+        *self.0.view.lock() = StateView::new(None, self.storage_nodes());
+        state.as_ref().map_or_else(Weak::new, Arc::downgrade)
+    }
+
+    fn current(&self) -> io::Result<Arc<StateStore>> {
+        self.0.state.lock().clone().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))
+    }
+
+    fn failed(&self, failure: RaftFailure) {
+        self.0.failure.lock().get_or_insert(failure);
+    }
+
+    /// Applies some log entries as one batch, and sends the results to those who wait for them.
+    async fn apply_batch(&self, items: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let (entries, responders): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+        let state = self.current()?;
+        let before = self.0.summary.borrow().clone();
+        let mut checkpoints = self.0.checkpoints.lock().clone();
+        let applying = self.0.lane.run(move || {
+            let (answers, summary) = apply(&*state.store, &entries, &before, &mut checkpoints)?;
+            Ok((answers, summary, checkpoints))
+        });
+        let (answers, summary, checkpoints) = applying.await?.map_err(|error| {
+            tracing::error!(%error, "cannot apply a log entry; this node must stop");
+            self.failed(match &error {
+                ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
+                ApplyError::State(_) | ApplyError::Store(_) => RaftFailure::Storage,
+            });
+            io::Error::other(error)
+        })?;
+        *self.0.checkpoints.lock() = checkpoints;
+        self.publish(summary);
+        for (responder, answer) in responders.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(answer);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn scope(&self) -> &Scope {
+        &self.0.scope
+    }
+
+    /// Returns the latest digests to compare with those of other metadata nodes.
+    pub(super) fn checkpoints(&self) -> Checkpoints {
+        self.0.checkpoints.lock().clone()
+    }
+
+    /// Returns the size of the current snapshot file, or 0 if there is none.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        self.current_snapshot().map_or(0, |(_, file)| file.length)
+    }
+
+    /// Returns the current snapshot file and the index of its last log entry, or `None` if there is none.
+    pub(super) fn current_snapshot(&self) -> Option<(u64, SnapshotFile)> {
+        let snapshot = self.0.snapshot.lock();
+        snapshot.as_ref().map(|snapshot| (snapshot.position.last.map_or(0, |last| last.index), snapshot.file.clone()))
+    }
+
+    pub(super) fn disk(&self) -> &dyn Disk {
+        &*self.0.disk
+    }
+
+    /// Returns the path of a new temporary file.
+    pub(super) fn temporary(&self) -> String {
+        format!("raft/snapshot-{}.tmp", self.0.files.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// Why log entries cannot be applied.
+#[derive(Debug, thiserror::Error)]
+enum ApplyError {
+    #[error("applying log entry {index} panicked, here and on every member that runs this build")]
+    Panicked { index: u64 },
+    #[error("the metadata state cannot be read")]
+    State(#[from] StateError),
+    #[error("the metadata state cannot be written")]
+    Store(#[from] KeyValueError),
+}
+
+/// Applies log entries in order, and commits their changes as one batch. `before` is the summary of the state before.
+/// Runs on the worker thread.
+fn apply(
+    store: &dyn KeyValue,
+    entries: &[LogEntry],
+    before: &StateSummary,
+    checkpoints: &mut Checkpoints,
+) -> Result<(Vec<Applied>, StateSummary), ApplyError> {
+    let view = StoreView(store);
+    let mut overlay = StateOverlay::new(&view);
+    let mut answers = Vec::with_capacity(entries.len());
+    let mut own = Batch::new();
+    let mut digest = before.digest;
+    for entry in entries {
+        answers.push(match &entry.payload {
+            Payload::Blank => Ok(Outcome::Tick(())),
+            Payload::Normal(command) => {
+                // After a panic, the overlay is not used again.
+                let change = catch_unwind(AssertUnwindSafe(|| meta::apply(&overlay, command)))
+                    .map_err(|_| ApplyError::Panicked { index: entry.log_id.index })??;
+                digest = agreement::extend(digest, entry.log_id.index, &change.changes);
+                overlay.add(change)
+            }
+            Payload::Membership(membership) => {
+                let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
+                own.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&stored)));
+                Ok(Outcome::Tick(()))
+            }
+        });
+        agreement::remember(checkpoints, entry.log_id.index, digest);
+    }
+    let storage_nodes = match StorageNodes::have_changed(&overlay) {
+        true => Arc::new(StorageNodes::read(&overlay)?),
+        false => before.storage_nodes.clone(),
+    };
+    let mut summary = summarise(&overlay, storage_nodes)?;
+    let mut batch = Batch::new();
+    for (key, value) in overlay.into_changes() {
+        match value {
+            Some(value) => batch.put(key, value),
+            None => batch.delete(key),
+        }
+    }
+    batch.changes.extend(own.changes);
+    let size = |entry| codec::encode(&EntryForm::from(entry)).len() as u64;
+    summary.log_bytes = before.log_bytes + entries.iter().map(size).sum::<u64>();
+    batch.put(LOG_BYTES_KEY, codec::encode(&summary.log_bytes));
+    summary.digest = digest;
+    batch.put(DIGEST_KEY, codec::encode(&digest));
+    if let Some(last) = entries.last() {
+        summary.applied = Some(last.log_id.index);
+        batch.put(APPLIED_KEY, codec::encode(&LogIdForm::from(last.log_id)));
+    }
+    store.commit(batch, Durability::Buffered)?;
+    Ok((answers, summary))
+}
+
+/// Reads the summary of a metadata state. Its position in the log is missing, because it is not part of the replicated
+/// state.
+fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> Result<StateSummary, StateError> {
+    let (cluster, settings) = meta::cluster(view)?.unzip();
+    let counters = meta::counters(view)?;
+    Ok(StateSummary {
+        time: counters.time,
+        history: counters.history,
+        cluster,
+        settings,
+        storage_nodes,
+        ..StateSummary::default()
+    })
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let state = self.current()?;
+        let reading = self.0.lane.run(move || store::position(&*state.store)).await?;
+        let position = reading.map_err(io::Error::other)?.unwrap_or_default();
+        Ok((position.last, position.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + openraft::OptionalSend,
+    {
+        let (mut items, mut changes) = (Vec::new(), 0);
+        while let Some(item) = entries.try_next().await? {
+            changes += match &item.0.payload {
+                Payload::Normal(entry) => entry.command.changes_max(),
+                Payload::Blank | Payload::Membership(_) => 1,
+            };
+            items.push(item);
+            if changes >= BATCH_CHANGES {
+                changes = 0;
+                self.apply_batch(std::mem::take(&mut items)).await?;
+            }
+        }
+        if items.is_empty() { Ok(()) } else { self.apply_batch(items).await }
+    }
+
+    /// openraft asks for a snapshot after each `snapshot_entries` entries. Most of these snapshots are not due yet.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        let (log_bytes, snapshot_bytes) = match &*self.0.snapshot.lock() {
+            Some(snapshot) => (snapshot.position.log_bytes, snapshot.file.length),
+            None => (0, 0),
+        };
+        let since = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
+        if force || snapshot_is_due(since, snapshot_bytes) { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let state = self.0.state.lock().clone();
+        let view = state.as_ref().map(|state| state.store.snapshot());
+        SnapshotBuilder { machine: self.clone(), state: state.zip(view) }
+    }
+
+    async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
+        let machine = self.clone();
+        self.0.lane.run(move || machine.install(&snapshot)).await?
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
+        Ok(self.0.snapshot.lock().clone().map(CurrentSnapshot::into_openraft))
+    }
+}
+
+/// Writes the state at the time of the builder's creation to a snapshot file. Entries continue to be applied meanwhile.
+pub(super) struct SnapshotBuilder {
+    machine: StateMachine,
+    state: Option<(Arc<StateStore>, Arc<dyn KeyValueView>)>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(
+        &mut self,
+    ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
+        let (state, view) = self.state.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
+        let (machine, scope) = (self.machine.clone(), self.machine.scope());
+        let building = scope.blocking(move || -> io::Result<_> {
+            // openraft may purge the log up to the snapshot, so the state must be durable up to there.
+            state.store.persist().map_err(io::Error::other)?;
+            let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
+            let path = machine.temporary();
+            let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
+            let write = || -> io::Result<SnapshotFile> {
+                let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
+                state_pages(view, |page| writer.page(page))?;
+                let file = writer.finish()?;
+                file.verify().map(|_| file)
+            };
+            // If the removal fails too, the next start removes the file.
+            let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
+            machine.keep_snapshot(&path, CurrentSnapshot { position, file })
+        });
+        let snapshot = building.await??;
+        let (entry, bytes) = (snapshot.position.last.map(|last| last.index), snapshot.file.length);
+        tracing::info!(entry, bytes, "took a metadata snapshot");
+        Ok(snapshot.into_openraft())
+    }
+}

@@ -1,0 +1,199 @@
+//! Opens the metadata state and replaces it by a snapshot. Manages the files and key-value stores for both.
+
+use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, store};
+use crate::disk::Disk;
+use crate::key_value::{KeyValueError, KeyValueStores};
+use crate::raft::codec::CodecError;
+use crate::raft::snapshot::{SnapshotFile, SnapshotWriter};
+use crate::raft::{DIRECTORY, StateView, open_directory};
+use dfs_core::checksum::crc32c;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::Scope;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use tokio::sync::watch;
+
+/// The path of the current snapshot file.
+pub(in crate::raft) const SNAPSHOT: &str = "raft/snapshot";
+/// The path of the file that contains the number of the current key-value store.
+pub(in crate::raft) const POINTER: &str = "raft/state";
+const NEW_POINTER: &str = "raft/state.tmp";
+
+const STORE_PREFIX: &str = "raft-state-";
+
+pub(in crate::raft) fn store_name(number: u64) -> String {
+    format!("{STORE_PREFIX}{number}")
+}
+
+/// Returns true if this is the name of a key-value store for the metadata state.
+pub(in crate::raft) fn is_state_store(name: &str) -> bool {
+    store_number(name).is_some()
+}
+
+fn store_number(name: &str) -> Option<u64> {
+    name.strip_prefix(STORE_PREFIX)?.parse().ok()
+}
+
+impl StateMachine {
+    /// Opens the metadata state in a data directory, or creates an empty one. Removes files and stores that a crash has
+    /// left behind.
+    pub(in crate::raft) async fn open(
+        scope: &Scope,
+        disk: Arc<dyn Disk>,
+        stores: Arc<dyn KeyValueStores>,
+    ) -> io::Result<StateMachine> {
+        let lane = scope.lane("raft-apply");
+        let (scope, own_lane) = (scope.clone(), lane.clone());
+        let opening = lane.run(move || -> io::Result<StateMachine> {
+            open_directory(&*disk)?;
+            for name in disk.list(DIRECTORY)? {
+                if name.ends_with(".tmp") {
+                    disk.remove(&format!("{DIRECTORY}/{name}"))?;
+                }
+            }
+            let found = stores.names().map_err(io::Error::other)?;
+            let number = match read_pointer(&*disk) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::warn!("the file that names the current metadata store is damaged; using the newest store");
+                    let number = found.iter().filter_map(|name| store_number(name)).max().unwrap_or(0);
+                    write_pointer(&*disk, number)?;
+                    number
+                }
+                number => number?,
+            };
+            for name in found {
+                if store_number(&name).is_some_and(|found| found != number) {
+                    stores.remove(&name).map_err(io::Error::other)?;
+                }
+            }
+            let snapshot = current_snapshot(&*disk)?;
+            let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
+            let state = Some(Arc::new(state));
+            Ok(StateMachine(Arc::new(Shared {
+                scope,
+                lane: own_lane,
+                disk,
+                stores,
+                view: Mutex::new(StateView::new(state.clone(), summary.storage_nodes.clone())),
+                state: Mutex::new(state),
+                retired: Mutex::default(),
+                snapshot: Mutex::new(snapshot),
+                replacing: Mutex::default(),
+                requests: Default::default(),
+                checkpoints: Mutex::default(),
+                files: AtomicU64::new(0),
+                summary: watch::Sender::new(summary),
+                failure: Mutex::default(),
+            })))
+        });
+        opening.await?
+    }
+
+    /// Returns the index of the last applied log entry.
+    pub(in crate::raft) fn applied(&self) -> Option<u64> {
+        self.0.summary.borrow().applied
+    }
+
+    /// Replaces the metadata state by a snapshot. Runs on the thread that applies log entries.
+    pub(super) fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
+        let old = self.current()?;
+        let number = old.number + 1;
+        let name = store_name(number);
+        self.0.stores.remove(&name).map_err(io::Error::other)?;
+        let position = snapshot.position()?;
+        let path = self.temporary();
+        let mut copy = SnapshotWriter::create(&*self.0.disk, &path, &position, snapshot.secret()?)?;
+        snapshot.pages(|pairs| copy.page(&pairs))?;
+        let file = copy.finish()?;
+        // The new state is read from the copy, which also checks the copy.
+        let (store, summary) = store::fill(&*self.0.stores, &name, Some(&file))?;
+        write_pointer(&*self.0.disk, number)?;
+        let applied = summary.applied;
+        *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
+        self.publish(summary);
+        // The digests of skipped entries are unknown.
+        self.0.checkpoints.lock().clear();
+        self.keep_snapshot(&path, CurrentSnapshot { position, file })?;
+        self.0.retired.lock().push(old);
+        self.remove_retired().map_err(io::Error::other)?;
+        tracing::info!(entry = applied, "installed a metadata snapshot of the leader");
+        Ok(())
+    }
+
+    /// Makes a new snapshot file the current one, unless the current one is newer. The caller has verified the new
+    /// file. Returns the snapshot that is current afterwards.
+    pub(super) fn keep_snapshot(&self, path: &str, snapshot: CurrentSnapshot) -> io::Result<CurrentSnapshot> {
+        let _replacing = self.0.replacing.lock();
+        let current = self.0.snapshot.lock().clone();
+        match current {
+            Some(newer) if newer.position.last > snapshot.position.last => {
+                self.0.disk.remove(path)?;
+                Ok(newer)
+            }
+            _ => {
+                self.0.disk.rename(path, SNAPSHOT)?;
+                self.0.disk.sync_directory(DIRECTORY)?;
+                *self.0.snapshot.lock() = Some(snapshot.clone());
+                Ok(snapshot)
+            }
+        }
+    }
+
+    /// Removes replaced key-value stores that are no longer read. The others are removed after the next snapshot or
+    /// restart.
+    fn remove_retired(&self) -> Result<(), KeyValueError> {
+        let mut retired = self.0.retired.lock();
+        let (unread, read): (Vec<_>, Vec<_>) = retired.drain(..).partition(|state| Arc::strong_count(state) == 1);
+        *retired = read;
+        for state in unread {
+            let name = store_name(state.number);
+            drop(state);
+            self.0.stores.remove(&name)?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the current snapshot file. Returns `None` if there is none, or if it is damaged. The next snapshot replaces a
+/// damaged one.
+fn current_snapshot(disk: &dyn Disk) -> io::Result<Option<CurrentSnapshot>> {
+    let read = || -> io::Result<CurrentSnapshot> {
+        let file = SnapshotFile::open(disk, SNAPSHOT)?;
+        file.verify()?;
+        Ok(CurrentSnapshot { position: file.position()?, file })
+    };
+    match read() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!("the metadata snapshot is damaged and will be replaced");
+            Ok(None)
+        }
+        snapshot => snapshot.map(Some),
+    }
+}
+
+pub(in crate::raft) fn read_pointer(disk: &dyn Disk) -> io::Result<u64> {
+    let file = match disk.open(POINTER, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        file => file?,
+    };
+    let mut bytes = [0; 64];
+    let length = file.read_at(0, &mut bytes)?;
+    let (checksum, content) = bytes[..length].split_first_chunk().ok_or(CodecError::Damaged)?;
+    if crc32c(content) != u32::from_le_bytes(*checksum) {
+        return Err(CodecError::Damaged.into());
+    }
+    Ok(codec::decode(content)?)
+}
+
+fn write_pointer(disk: &dyn Disk, number: u64) -> io::Result<()> {
+    let content = codec::encode(&number);
+    let checksum = crc32c(&content).to_le_bytes();
+    let file = disk.open(NEW_POINTER, true)?;
+    file.set_length(0)?;
+    file.write_at(0, &[IoSlice::new(&checksum), IoSlice::new(&content)])?;
+    file.sync_data()?;
+    disk.rename(NEW_POINTER, POINTER)?;
+    disk.sync_directory(DIRECTORY)
+}

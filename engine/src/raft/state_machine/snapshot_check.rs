@@ -1,0 +1,71 @@
+//! Replaces a snapshot file that was damaged after it was written.
+//!
+//! Backups, new members and the repair of a damaged state all need this file, and a quiet cluster may not write the next
+//! one for months. So each node reads its file regularly, and at once when a reader has found damage. The state is the
+//! source of the new file.
+
+use super::{SNAPSHOT, StateMachine};
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time between two checks of the snapshot file.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Minimum time between two checks.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Requests to check or to replace the snapshot file.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotRequests {
+    check: Notify,
+    /// True if a new snapshot is needed even if the present one is intact.
+    replace: AtomicBool,
+}
+
+impl StateMachine {
+    /// Starts a check of the snapshot file, because a part of it could not be read.
+    pub(in crate::raft) fn suspect_snapshot(&self, error: &io::Error) {
+        tracing::warn!(%error, "cannot read the metadata snapshot; checking it");
+        self.0.requests.check.notify_one();
+    }
+
+    /// Starts a new snapshot, because log entries after the present one could not be read.
+    pub(in crate::raft) fn supersede_log(&self, error: &io::Error) {
+        tracing::error!(%error, "cannot read the Raft log on this node's disk; writing a new snapshot");
+        self.0.requests.replace.store(true, Ordering::Relaxed);
+        self.0.requests.check.notify_one();
+    }
+
+    /// Checks the snapshot file regularly and on request, and replaces it if it is damaged. Never returns.
+    pub(in crate::raft) async fn watch_snapshot(&self) {
+        loop {
+            // The check also runs without a request.
+            let _ = timeout(CHECK_INTERVAL, self.0.requests.check.notified()).await;
+            let verified = self.verify_snapshot().await.inspect_err(|error| {
+                tracing::error!(%error, "the metadata snapshot on this node's disk is damaged; writing a new one");
+            });
+            if self.0.requests.replace.swap(false, Ordering::Relaxed) || verified.is_err() {
+                let mut builder = self.clone().get_snapshot_builder().await;
+                if let Err(error) = builder.build_snapshot().await {
+                    tracing::error!(%error, "cannot write a new metadata snapshot; trying again");
+                    self.0.requests.check.notify_one();
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn verify_snapshot(&self) -> io::Result<()> {
+        let Some((_, file)) = self.current_snapshot() else { return Ok(()) };
+        let disk = self.0.disk.clone();
+        let verifying = self.0.scope.blocking(move || {
+            // The open file stays readable if its name is lost, but only until the next start.
+            disk.open(SNAPSHOT, false)?;
+            file.verify().map(drop)
+        });
+        verifying.await?
+    }
+}

@@ -1,0 +1,277 @@
+//! Opens the key-value store of the metadata state, and replaces it if it is damaged.
+//!
+//! Damage may only show when a part of the store is read. The failure is then noted in a small file, and the next start
+//! replaces the store. A store that failed for another reason, such as a full disk, is checked by reading it completely.
+
+use super::install::store_name;
+use super::{
+    APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, StateStore, StateSummary, codec, summarise,
+};
+use crate::disk::Disk;
+use crate::key_value::cached::CachedStore;
+use crate::key_value::{
+    self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair, Pairs,
+};
+use crate::raft::DIRECTORY;
+use crate::raft::codec::{CodecError, LogIdForm, StoredMembershipForm};
+use crate::raft::snapshot::{SnapshotFile, StatePosition};
+use crate::raft::types::{LogId, StoredMembership};
+use crate::raft::view::StoreView;
+use dfs_core::meta::{SECRET_KEY, StateError, StorageNodes};
+use dfs_transport::lock::Mutex;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// An open store and the summary of the state in it.
+type FoundState = (Arc<dyn KeyValue>, StateSummary);
+
+/// How the store of the state failed while it was in use. Each kind is noted in a file of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum StoreFailure {
+    /// The store may be damaged.
+    Unknown,
+    Damaged,
+}
+
+impl StoreFailure {
+    fn path(self) -> &'static str {
+        match self {
+            StoreFailure::Unknown => "raft/state-failed",
+            StoreFailure::Damaged => "raft/state-damaged",
+        }
+    }
+
+    /// Returns the failure that was noted before the last restart.
+    fn noted(disk: &dyn Disk) -> io::Result<Option<StoreFailure>> {
+        for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
+            match disk.open(failure.path(), false) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => return file.map(|_| Some(failure)),
+            }
+        }
+        Ok(None)
+    }
+
+    fn forget(disk: &dyn Disk) -> io::Result<()> {
+        for failure in [StoreFailure::Damaged, StoreFailure::Unknown] {
+            match disk.remove(failure.path()) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        disk.sync_directory(DIRECTORY)
+    }
+}
+
+/// Opens the state in the key-value store `number`. If the store is missing, incomplete, damaged or older than
+/// `snapshot`, fills a new one from `snapshot`, or leaves it empty if there is no snapshot.
+///
+/// # Errors
+/// The disk failed. The store may still be intact, and is left as it is.
+pub(super) fn open(
+    disk: &Arc<dyn Disk>,
+    stores: &dyn KeyValueStores,
+    number: u64,
+    snapshot: Option<&CurrentSnapshot>,
+) -> io::Result<(StateStore, StateSummary)> {
+    let name = store_name(number);
+    let failure = StoreFailure::noted(&**disk)?;
+    let found = match open_existing(stores, &name, failure) {
+        Ok(found) => found.filter(|(_, summary)| {
+            let last = snapshot.and_then(|snapshot| snapshot.position.last);
+            summary.applied >= last.map(|last| last.index)
+        }),
+        Err(KeyValueError::Damaged(error)) => {
+            tracing::error!(%error, "the metadata state is damaged; it is set aside and restored from the last snapshot");
+            stores.set_aside(&name).map_err(io::Error::other)?;
+            None
+        }
+        Err(error) => return Err(io::Error::other(error)),
+    };
+    let (store, summary) = match found {
+        Some(found) => found,
+        None => {
+            stores.remove(&name).map_err(io::Error::other)?;
+            fill(stores, &name, snapshot.map(|snapshot| &snapshot.file))?
+        }
+    };
+    if failure.is_some() {
+        StoreFailure::forget(&**disk)?;
+    }
+    Ok((StateStore::new(number, store, disk.clone()), summary))
+}
+
+/// Opens a store if it exists and is complete.
+fn open_existing(
+    stores: &dyn KeyValueStores,
+    name: &str,
+    failure: Option<StoreFailure>,
+) -> Result<Option<FoundState>, KeyValueError> {
+    if !stores.names()?.iter().any(|found| found == name) {
+        return Ok(None);
+    }
+    if failure == Some(StoreFailure::Damaged) {
+        return Err(unreadable());
+    }
+    let store = stores.open(name)?;
+    if failure.is_some() {
+        read_all(&*store)?;
+    }
+    Ok(summary(&*store)?.map(|summary| (store, summary)))
+}
+
+/// Reads the whole store to find damage. Also looks up some keys one by one, because lookups use other parts of the
+/// files than scans.
+fn read_all(store: &dyn KeyValue) -> Result<(), KeyValueError> {
+    for page in key_value::pages(store, Bound::Unbounded, Bound::Unbounded) {
+        if let Some((key, _)) = page?.first() {
+            store.get(key)?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the key-value store `name` with the content of a snapshot, or without content.
+pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&SnapshotFile>) -> io::Result<FoundState> {
+    let store = stores.open(name).map_err(io::Error::other)?;
+    let mut position = StatePosition::default();
+    if let Some(snapshot) = snapshot {
+        position = snapshot.position()?;
+        if let Some(secret) = snapshot.secret()? {
+            let mut batch = Batch::new();
+            batch.put(SECRET_KEY, secret);
+            store.commit(batch, Durability::Buffered).map_err(io::Error::other)?;
+        }
+        snapshot.pages(|pairs| {
+            let mut batch = Batch::new();
+            for (key, value) in pairs {
+                batch.put(key, value);
+            }
+            store.commit(batch, Durability::Buffered).map_err(io::Error::other)
+        })?;
+    }
+    let mut batch = Batch::new();
+    if position.membership.log_id().is_some() {
+        batch.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&position.membership)));
+    }
+    if let Some(last) = position.last {
+        batch.put(APPLIED_KEY, codec::encode(&LogIdForm::from(last)));
+    }
+    batch.put(DIGEST_KEY, codec::encode(&position.digest));
+    batch.put(LOG_BYTES_KEY, codec::encode(&position.log_bytes));
+    store.commit(batch, Durability::Synced).map_err(io::Error::other)?;
+    let summary = summary(&*store).map_err(io::Error::other)?.ok_or(CodecError::Damaged)?;
+    Ok((store, summary))
+}
+
+/// Reads the position of a state in the log. Returns `None` if the store is incomplete.
+pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>, KeyValueError> {
+    let damaged = |error: CodecError| KeyValueError::Damaged(Box::new(error));
+    let Some(log_bytes) = view.get(&LOG_BYTES_KEY)? else { return Ok(None) };
+    let last = view.get(&APPLIED_KEY)?.map(|bytes| codec::decode::<LogIdForm>(&bytes)).transpose().map_err(damaged)?;
+    let membership = match view.get(&MEMBERSHIP_KEY)? {
+        Some(bytes) => codec::decode::<StoredMembershipForm>(&bytes).and_then(TryInto::try_into).map_err(damaged)?,
+        None => StoredMembership::default(),
+    };
+    let log_bytes = codec::decode(&log_bytes).map_err(damaged)?;
+    let digest = view.get(&DIGEST_KEY)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)?;
+    Ok(Some(StatePosition { last: last.map(LogId::from), membership, log_bytes, digest: digest.unwrap_or(0) }))
+}
+
+fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> {
+    let Some(StatePosition { last, log_bytes, digest, .. }) = position(store)? else { return Ok(None) };
+    let view = StoreView(store);
+    let state = StorageNodes::read(&view).and_then(|nodes| summarise(&view, Arc::new(nodes)));
+    let state = state.map_err(|error| match error {
+        StateError::Damaged(record) => KeyValueError::Damaged(Box::new(record)),
+        StateError::Store(error) => error.downcast().map_or_else(KeyValueError::Damaged, |error| *error),
+    })?;
+    Ok(Some(StateSummary { applied: last.map(|last| last.index), log_bytes, digest, ..state }))
+}
+
+impl StateStore {
+    pub(super) fn new(number: u64, store: Arc<dyn KeyValue>, disk: Arc<dyn Disk>) -> StateStore {
+        let failures = Arc::new(FailureNotes { disk, worst: Mutex::new(None) });
+        let cached: Arc<dyn KeyValue> = Arc::new(CachedStore::new(store));
+        StateStore { number, store: Arc::new(Watched { inner: cached, failures }) }
+    }
+}
+
+/// Creates a file when the store of the state fails, so that the next start checks or replaces the store.
+struct FailureNotes {
+    disk: Arc<dyn Disk>,
+    worst: Mutex<Option<StoreFailure>>,
+}
+
+impl FailureNotes {
+    fn check<T>(&self, outcome: Result<T, KeyValueError>) -> Result<T, KeyValueError> {
+        if let Err(error) = &outcome {
+            let failure = match error {
+                KeyValueError::Damaged(_) => StoreFailure::Damaged,
+                KeyValueError::Io(_) => StoreFailure::Unknown,
+            };
+            let mut worst = self.worst.lock();
+            if *worst < Some(failure) {
+                *worst = Some(failure);
+                tracing::error!(%error, "the store of the metadata state failed");
+                let noted = self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
+                if let Err(error) = noted {
+                    tracing::error!(%error, "cannot record the failure of the store; the next start may use the damaged store");
+                }
+            }
+        }
+        outcome
+    }
+}
+
+/// A key-value store, or a snapshot of one, whose failures are noted on the disk.
+struct Watched<V: ?Sized> {
+    inner: Arc<V>,
+    failures: Arc<FailureNotes>,
+}
+
+impl<V: KeyValueView + ?Sized> KeyValueView for Watched<V> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
+        self.failures.check(self.inner.get(key))
+    }
+
+    fn get_cached(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        self.inner.get_cached(key)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+        self.failures.check(self.inner.scan(start, end, limit))
+    }
+
+    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError> {
+        self.failures.check(self.inner.last(start, end))
+    }
+
+    fn into_pages(self: Arc<Self>) -> Pages {
+        let failures = self.failures.clone();
+        Box::new(self.inner.clone().into_pages().map(move |page| failures.check(page)))
+    }
+}
+
+impl KeyValue for Watched<dyn KeyValue> {
+    /// Fails if an earlier read found damage. The node then stops, and its next start restores the state.
+    fn commit(&self, batch: Batch, durability: Durability) -> Result<(), KeyValueError> {
+        if *self.failures.worst.lock() == Some(StoreFailure::Damaged) {
+            return Err(unreadable());
+        }
+        self.failures.check(self.inner.commit(batch, durability))
+    }
+
+    fn persist(&self) -> Result<(), KeyValueError> {
+        self.failures.check(self.inner.persist())
+    }
+
+    fn snapshot(&self) -> Arc<dyn KeyValueView> {
+        Arc::new(Watched { inner: self.inner.snapshot(), failures: self.failures.clone() })
+    }
+}
+
+fn unreadable() -> KeyValueError {
+    KeyValueError::Damaged("a part of it could not be read".into())
+}

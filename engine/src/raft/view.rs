@@ -1,0 +1,109 @@
+//! Read access to the metadata state for the functions in `dfs_core::meta`.
+
+use super::inspect;
+use super::state_machine::StateStore;
+use crate::key_value::{KeyValueError, KeyValueView};
+use dfs_core::meta::{Pairs, StateError, StateReader, StorageNodes};
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// A snapshot of the metadata state. Later log entries do not change the snapshot. Reading blocks the thread.
+///
+/// Hold a view only for one request, because it prevents the removal of old data from the disk.
+#[derive(Clone)]
+pub struct StateView {
+    snapshot: Option<StateSnapshot>,
+    storage_nodes: Arc<StorageNodes>,
+}
+
+#[derive(Clone)]
+struct StateSnapshot {
+    view: Arc<dyn KeyValueView>,
+    /// Prevents the removal of the key-value store while it is read.
+    _store: Arc<StateStore>,
+}
+
+impl StateView {
+    /// Returns a snapshot of the state in `store`, which has these storage nodes. If `store` is `None`, every read fails.
+    pub(super) fn new(store: Option<Arc<StateStore>>, storage_nodes: Arc<StorageNodes>) -> StateView {
+        let snapshot = store.map(|store| StateSnapshot { view: store.store.snapshot(), _store: store });
+        StateView { snapshot, storage_nodes }
+    }
+
+    /// Returns the registered storage nodes.
+    #[must_use]
+    pub fn storage_nodes(&self) -> &StorageNodes {
+        &self.storage_nodes
+    }
+
+    /// Returns the index of the last log entry that this state contains.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn applied(&self) -> Result<u64, KeyValueError> {
+        Ok(inspect::applied(self.view()?)?.map_or(0, |last| last.index))
+    }
+
+    /// Returns a reader of this snapshot that does not block. It fails if a record is not in memory, and for all scans.
+    pub(super) fn cached(&self) -> impl StateReader {
+        CachedView(self)
+    }
+
+    fn view(&self) -> Result<&dyn KeyValueView, KeyValueError> {
+        let snapshot = self.snapshot.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
+        Ok(&*snapshot.view)
+    }
+}
+
+impl std::fmt::Debug for StateView {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StateView")
+    }
+}
+
+impl StateReader for StateView {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(self.view()?.get(key)?)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        Ok(self.view()?.scan(start, end, limit)?)
+    }
+}
+
+struct CachedView<'v>(&'v StateView);
+
+impl StateReader for CachedView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.0.view()?.get_cached(key).ok_or_else(not_cached)
+    }
+
+    fn scan(&self, _: Bound<&[u8]>, _: Bound<&[u8]>, _: usize) -> Result<Pairs, StateError> {
+        Err(not_cached())
+    }
+}
+
+fn not_cached() -> StateError {
+    KeyValueError::Io(io::ErrorKind::WouldBlock.into()).into()
+}
+
+/// Reads the metadata state directly from a key-value store. Nobody may write to the store meanwhile.
+#[derive(Clone, Copy)]
+pub struct StoreView<'s>(pub &'s dyn KeyValueView);
+
+impl std::fmt::Debug for StoreView<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StoreView")
+    }
+}
+
+impl StateReader for StoreView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        Ok(self.0.get(key)?)
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        Ok(self.0.scan(start, end, limit)?)
+    }
+}

@@ -1,86 +1,43 @@
 //! The [`Client`], through which a program uses one cluster.
 
-mod administration;
 mod editing;
-mod retirement;
 
-pub use retirement::DrainProgress;
-
+use crate::admin::Admin;
 use crate::cluster::ClusterFile;
-use crate::copying::{self, CopiedFiles};
+use crate::context::ClientContext;
 use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
 use crate::error::{ClientError, Subject};
-use crate::flow::TransferWindow;
-use crate::hedging::HedgePolicy;
-use crate::leader::LeaderClient;
-use crate::listing::Listing;
-use crate::peer_health::PeerHealth;
-use crate::removal::{self, Removal};
-use crate::restoring::{self, Restoration};
 use crate::settings::ClientSettings;
 use crate::source::{FileSource, ReaderSource, Source};
+use crate::tree::Tree;
 use crate::upload::{self, UploadRequest};
-use dfs_core::id::{FileId, GroupIndex, RequestId, Role};
-use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX, LOCATE_PAGE_MAX, METADATA_ATTEMPT_MS};
+use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX};
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
-use dfs_core::time::ClusterTime;
-use dfs_core::wire::metadata::{
-    CopyFile, DeleteFile, DeleteFiles, DeletedPage, DescribeNode, EntryPage, ExtentList, FileAttributes, FileInfo,
-    FileTarget, GroupPage, Leadership, ListDeleted, ListEntry, ListExtents, ListFiles, ListLevel, ListUploads,
-    LocateGroups, MakeDirectory, MetadataNodeInfo, MovedName, NodeDescription, OpenFile, OpenedFile, RemoveDirectory,
-    Replace, Splice, StatFile, StorageNodeInfo, UploadList,
-};
+use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileTarget, OpenFile, OpenedFile, Replace, Splice};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
-use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
-use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::World;
 use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::time::Instant;
 
-/// Default number of chunks that an upload or a download transfers at the same time.
-pub const PARALLEL_DEFAULT: usize = 6;
-/// Maximum number of chunks that an upload or a download transfers at the same time.
-pub const PARALLEL_MAX: usize = 32;
-
-/// A handle to one cluster. Clones share the network connections.
+/// A handle to one cluster, which reads and writes files. [`Client::tree`] and [`Client::admin`] have the other operations.
+/// Clones share the network connections.
 ///
 /// To cancel a method, drop its future. If the cluster does not respond, a method fails after a timeout from
 /// [`ClientSettings`]. In that case, a change such as a deletion may or may not have taken effect. If the method
 /// succeeds, the change took effect exactly once, even if the client had to repeat the request.
 #[derive(Clone, Debug)]
-pub struct Client(pub(crate) Arc<Inner>);
-
-/// The state that all operations of a client share.
-#[derive(Debug)]
-pub(crate) struct Inner {
-    pub(crate) world: World,
-    pub(crate) settings: ClientSettings,
-    pub(crate) peers: Peers,
-    pub(crate) leader: LeaderClient,
-    pub(crate) peer_health: PeerHealth,
-    pub(crate) hedging: HedgePolicy,
-    pub(crate) sending: TransferWindow,
-    pub(crate) receiving: TransferWindow,
-    endpoint: Endpoint,
-}
-
-/// All metadata nodes and storage nodes of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterNodes {
-    /// The metadata nodes of the cluster.
-    pub metadata: Vec<MetadataNodeInfo>,
-    /// The storage nodes of the cluster, sorted by node id.
-    pub storage: Vec<StorageNodeInfo>,
+pub struct Client {
+    pub(crate) context: Arc<ClientContext>,
+    tree: Tree,
+    admin: Admin,
 }
 
 impl Client {
@@ -93,7 +50,7 @@ impl Client {
         let file = ClusterFile::find(cluster.as_ref())?;
         let world = World::production("client");
         let client = Client::new(&world, file.identity()?, file.addresses, ClientSettings::default())?;
-        client.who_leads().await?;
+        client.admin().who_leads().await?;
         Ok(client)
     }
 
@@ -120,21 +77,20 @@ impl Client {
             // An IPv6 socket can also send to IPv4 addresses.
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
-        let leader = LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone());
-        let peers = endpoint.peers();
-        let (world, peer_health, hedging) = (world.clone(), PeerHealth::new(), HedgePolicy::default());
-        let (sending, receiving) = Default::default();
-        Ok(Client(Arc::new(Inner {
-            world,
-            settings,
-            peers,
-            leader,
-            peer_health,
-            hedging,
-            sending,
-            receiving,
-            endpoint,
-        })))
+        let context = Arc::new(ClientContext::new(world, endpoint, seeds, settings));
+        Ok(Client { tree: Tree(context.clone()), admin: Admin(context.clone()), context })
+    }
+
+    /// Returns the operations on names: listing, renaming, copying, deleting and restoring.
+    #[must_use]
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
+    /// Returns the operations that show and change the cluster itself.
+    #[must_use]
+    pub fn admin(&self) -> &Admin {
+        &self.admin
     }
 
     /// Creates a file from bytes, such as `&b"text"[..]`, or from everything that a reader delivers. Returns once the
@@ -143,7 +99,7 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::upload`].
     pub async fn put(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
-        let request = UploadRequest::new(FileName::new(name)?, self.0.world.wall_clock.now());
+        let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
         self.upload(ReaderSource(content), request).await
     }
 
@@ -154,8 +110,8 @@ impl Client {
     /// The same as for [`Client::upload`].
     pub async fn put_file(&self, name: &str, path: impl AsRef<Path>) -> Result<FileInfo, ClientError> {
         let name = FileName::new(name)?;
-        let source = FileSource::open(&self.0.world.scope, path.as_ref()).await.map_err(ClientError::Source)?;
-        let attributes = source.attributes().unwrap_or_else(|| self.0.world.wall_clock.now().into());
+        let source = FileSource::open(&self.context.world.scope, path.as_ref()).await.map_err(ClientError::Source)?;
+        let attributes = source.attributes().unwrap_or_else(|| self.context.world.wall_clock.now().into());
         self.upload(source, UploadRequest::new(name, attributes)).await
     }
 
@@ -191,7 +147,7 @@ impl Client {
         let offset = first.min(file.size);
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
         Ok(FileReader::new(
-            Arc::clone(&self.0),
+            Arc::clone(&self.context),
             FileSnapshot::new(file),
             locations,
             vec![span],
@@ -205,10 +161,10 @@ impl Client {
     /// # Errors
     /// A file with this name already exists, the source cannot be read, or too few storage nodes are available.
     pub async fn upload(&self, source: impl Source, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
-        upload::upload(&self.0, source, request).await
+        upload::upload(&self.context, source, request).await
     }
 
-    /// Opens one version of a file for reading. `file` is a result of [`Client::stat`] or [`Client::list`].
+    /// Opens one version of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].
     ///
     /// # Errors
     /// The requested range begins beyond the end of the file.
@@ -216,17 +172,17 @@ impl Client {
         Ok(self.read_snapshot(FileSnapshot::new(file.clone()), vec![request.span(file)?], request))
     }
 
-    /// Looks up a file and starts to read it, like [`Client::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
+    /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
     /// request to the metadata leader.
     pub async fn open(&self, target: FileTarget, request: &DownloadRequest) -> Result<FileReader, ClientError> {
         let OpenedFile { file, locations } = self.look_up(target).await?;
         let span = request.span(&file)?;
-        Ok(FileReader::new(Arc::clone(&self.0), FileSnapshot::new(file), locations, vec![span], request))
+        Ok(FileReader::new(Arc::clone(&self.context), FileSnapshot::new(file), locations, vec![span], request))
     }
 
     async fn look_up(&self, target: FileTarget) -> Result<OpenedFile, ClientError> {
         let request = OpenFile { target };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
+        self.context.leader.ask(&request, Subject::File(&request.target)).await
     }
 
     /// Compares a local copy, such as a partial download, with a file in the cluster. Returns how many bytes at
@@ -240,160 +196,7 @@ impl Client {
         file: &FileInfo,
         copy: R,
     ) -> Result<u64, ClientError> {
-        download::verified_prefix(&self.0, file, copy).await
-    }
-
-    /// Returns the metadata of a file, such as its size and modification time.
-    ///
-    /// # Errors
-    /// The file does not exist.
-    pub async fn stat(&self, target: FileTarget) -> Result<FileInfo, ClientError> {
-        let request = StatFile { target };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
-    }
-
-    /// Lists the files whose names begin with `prefix`, sorted by name.
-    #[must_use]
-    pub fn list(&self, prefix: impl Into<String>) -> Listing {
-        Listing::new(self.clone(), prefix.into())
-    }
-
-    /// Returns one page of a list of files. [`Client::list`] requests all pages in turn.
-    pub async fn list_page(&self, request: &ListFiles) -> Result<EntryPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
-    }
-
-    /// Returns one page of the files and subdirectories of a directory.
-    pub async fn list_level_page(&self, request: &ListLevel) -> Result<EntryPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
-    }
-
-    /// Returns one page of the list of uploads in progress.
-    pub async fn list_uploads_page(&self, request: &ListUploads) -> Result<UploadList, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
-    }
-
-    /// Returns one page of the list of deleted and replaced files that can be restored.
-    pub async fn list_deleted_page(&self, request: &ListDeleted) -> Result<DeletedPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
-    }
-
-    /// Deletes a file. It can be restored for a while.
-    ///
-    /// # Errors
-    /// The file does not exist.
-    pub async fn delete(&self, target: FileTarget) -> Result<FileInfo, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let request = DeleteFile { request, first_tried, target };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
-    }
-
-    /// Deletes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) listed files, and returns the ids of the
-    /// deleted ones. Files that were deleted, replaced or moved away from `prefix` after they were listed are left out.
-    pub async fn delete_listed(
-        &self,
-        prefix: impl Into<String>,
-        files: Vec<FileId>,
-    ) -> Result<Vec<FileId>, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let request = DeleteFiles { request, first_tried, prefix: prefix.into(), files };
-        self.0.leader.ask(&request, Subject::Cluster).await
-    }
-
-    /// Deletes all files and directories whose names begin with `prefix`, several at once. Files that are replaced, or
-    /// moved away from `prefix`, during the deletion are kept. `on_failure` is called for each entry that could not be
-    /// deleted.
-    pub async fn delete_all(
-        &self,
-        prefix: impl Into<String>,
-        on_failure: impl FnMut(&ListEntry, &ClientError),
-    ) -> Removal {
-        removal::delete_all(self, prefix.into(), on_failure).await
-    }
-
-    /// Restores the version of a file that was deleted or replaced last, under the name `to`. `replace` is
-    /// [`Replace::Never`] or [`Replace::Any`]. To restore another version, such as the one before a splice, copy its id.
-    ///
-    /// # Errors
-    /// No version with this name can be restored, or `to` exists and must not be replaced.
-    pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        match restoring::latest(self, name).await? {
-            Some(deleted) => self.copy(FileTarget::Id(deleted.info.file), to, replace).await,
-            None => Err(ClientError::NotFound { target: FileTarget::Name(name.clone()) }),
-        }
-    }
-
-    /// Restores all deleted files whose names begin with `prefix`, several at once. Names that are in use again stay as
-    /// they are. `on_failure` is called for each file that could not be restored.
-    pub async fn restore_all(
-        &self,
-        prefix: impl Into<String>,
-        on_failure: impl FnMut(&FileInfo, &ClientError),
-    ) -> Restoration {
-        restoring::restore_all(self, prefix.into(), on_failure).await
-    }
-
-    /// Creates a directory, and the directories in its path that do not exist. It stays when it is empty. If the
-    /// directory exists, it gets these attributes, unless they have no permissions.
-    ///
-    /// # Errors
-    /// A file has this name, or the name of a directory in its path.
-    pub async fn make_directory(
-        &self,
-        name: FileName,
-        attributes: impl Into<FileAttributes>,
-    ) -> Result<(), ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let request = MakeDirectory { request, first_tried, name, attributes: attributes.into(), is_exclusive: false };
-        self.0.leader.ask(&request, Subject::Upload(&request.name)).await
-    }
-
-    /// Removes a directory. If it is not empty, it is removed together with its last entry if `when_empty` is true, and
-    /// the request fails otherwise.
-    ///
-    /// # Errors
-    /// The directory does not exist, or is not empty.
-    pub async fn remove_directory(&self, name: FileName, when_empty: bool) -> Result<(), ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let target = FileTarget::Name(name.clone());
-        let request = RemoveDirectory { request, first_tried, name, when_empty };
-        self.0.leader.ask(&request, Subject::File(&target)).await
-    }
-
-    /// Renames a file, or a directory with everything in it. Existing files are never replaced.
-    ///
-    /// # Errors
-    /// `from` does not exist, `to` already exists, or `to` is not allowed as a name.
-    pub async fn move_name(&self, from: FileName, to: FileName) -> Result<MovedName, ClientError> {
-        self.rename(from, to, false).await
-    }
-
-    /// Copies a file. No data is transferred: both files use the same chunks. `replace` is [`Replace::Never`] or
-    /// [`Replace::Any`].
-    ///
-    /// # Errors
-    /// `from` does not exist, or `to` exists and must not be replaced.
-    pub async fn copy(&self, from: FileTarget, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let request = CopyFile { request, first_tried, from, to, replace };
-        match self.0.leader.ask(&request, Subject::Upload(&request.to)).await {
-            Err(ClientError::Refused(Refusal::NotFound)) => Err(ClientError::NotFound { target: request.from }),
-            copied => copied,
-        }
-    }
-
-    /// Copies everything in a directory. Each file is copied atomically, but not the directory as a whole. Stops at the
-    /// first error.
-    ///
-    /// # Errors
-    /// The same as those of [`Client::copy`]. [`Refusal::NameConflict`] if `to` is in the directory.
-    pub async fn copy_directory(
-        &self,
-        from: &FileName,
-        to: &FileName,
-        replace: Replace,
-    ) -> Result<CopiedFiles, ClientError> {
-        copying::copy_directory(self, from, to, replace).await
+        download::verified_prefix(&self.context, file, copy).await
     }
 
     /// Appends everything that a reader delivers to a file, or creates the file. Several clients can append to the same
@@ -402,7 +205,7 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::upload`].
     pub async fn append(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
-        let request = UploadRequest::new(FileName::new(name)?, self.0.world.wall_clock.now());
+        let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
         self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request }).await
     }
 
@@ -420,10 +223,10 @@ impl Client {
     ) -> Result<FileInfo, ClientError> {
         let length = range.end.checked_sub(range.start).ok_or(ClientError::Refused(Refusal::Malformed))?;
         let snapshot = FileSnapshot::new(file.clone());
-        let has_room = snapshot.extents(&self.0).await?.len() + 2 <= EXTENTS_MAX as usize;
-        let version = if has_room { file.file } else { upload::merge(&self.0, snapshot).await?.file };
+        let has_room = snapshot.extents(&self.context).await?.len() + 2 <= EXTENTS_MAX as usize;
+        let version = if has_room { file.file } else { upload::merge(&self.context, snapshot).await?.file };
         let splice = Splice { version, last_edit: file.lineage.last_edit, offset: range.start, length };
-        let attributes = FileAttributes { modified: self.0.world.wall_clock.now().into(), ..file.attributes };
+        let attributes = FileAttributes { modified: self.context.world.wall_clock.now().into(), ..file.attributes };
         let request = UploadRequest {
             chunk_size: file.chunk_size,
             replace: Replace::Splice(splice),
@@ -438,61 +241,21 @@ impl Client {
         }
     }
 
-    /// Returns the extents of a file whose bytes were not uploaded at once.
-    ///
-    /// # Errors
-    /// This version of the file does not exist.
-    pub async fn extents(&self, file: FileId) -> Result<ExtentList, ClientError> {
-        self.0.leader.ask(&ListExtents { file, extents: None }, Subject::Version(file)).await
-    }
-
-    /// Returns which storage nodes hold the chunks of one version of a file, one page at a time. The page begins with
-    /// the group `first`. A group is up to 16 consecutive chunks. `content` is `file`, or the content of one of its
-    /// extents.
-    ///
-    /// # Errors
-    /// This version of the file does not exist.
-    pub async fn locate_page(
-        &self,
-        file: FileId,
-        content: FileId,
-        first: GroupIndex,
-    ) -> Result<GroupPage, ClientError> {
-        let limit = u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX);
-        let request = LocateGroups { file, content, first, limit };
-        self.0.leader.ask(&request, Subject::Version(file)).await
-    }
-
-    /// Asks any one metadata node for the leader and the members of the metadata cluster. Works even if there is no
-    /// leader.
-    pub async fn who_leads(&self) -> Result<Leadership, ClientError> {
-        self.0.leader.who_leads().await
-    }
-
-    /// Asks the node at `address` to describe itself. Tries once and waits at most half a second.
-    ///
-    /// # Errors
-    /// The node does not respond in time, or its role is not `role`.
-    pub async fn describe_node(&self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
-        let to = Destination { address, role, node: None };
-        let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS);
-        self.0.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await
-    }
-
     /// Returns the number of bytes that this client has sent, counted as UDP payload.
     #[must_use]
     pub fn sent_bytes(&self) -> u64 {
-        self.0.endpoint.traffic().bytes().0
+        self.context.endpoint.traffic().bytes().0
+    }
+
+    /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
+    /// connection for chunks.
+    #[must_use]
+    pub fn largest_datagram(&self) -> Option<u16> {
+        self.context.peers.largest_datagram()
     }
 
     /// Closes all connections and notifies the nodes. Operations in progress fail.
     pub async fn close(&self) {
-        self.0.endpoint.close().await;
-    }
-
-    /// Returns a new request id and the current cluster time. From both, the cluster recognises a repeated request.
-    async fn new_request(&self) -> Result<(RequestId, ClusterTime), ClientError> {
-        let first_tried = self.0.leader.time().await?;
-        Ok((RequestId(self.0.world.entropy.wide_number()), first_tried))
+        self.context.endpoint.close().await;
     }
 }

@@ -1,14 +1,14 @@
 //! Copies directories. The storage nodes transfer nothing: the copies use the same chunks.
 
-use crate::client::Client;
 use crate::error::ClientError;
+use crate::tree::Tree;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{FileTarget, ListEntry, Replace};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// What [`Client::copy_directory`] has copied.
+/// What [`Tree::copy_directory`] has copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopiedFiles {
     /// Number of copied files.
@@ -19,9 +19,25 @@ pub struct CopiedFiles {
     pub directories: u64,
 }
 
-/// Copies everything in a directory, several files at once. Implements [`Client::copy_directory`].
-pub(crate) async fn copy_directory(
-    client: &Client,
+impl Tree {
+    /// Copies everything in a directory. Each file is copied atomically, but not the directory as a whole. Stops at the
+    /// first error.
+    ///
+    /// # Errors
+    /// The same as those of [`Tree::copy`]. [`Refusal::NameConflict`] if `to` is in the directory.
+    pub async fn copy_directory(
+        &self,
+        from: &FileName,
+        to: &FileName,
+        replace: Replace,
+    ) -> Result<CopiedFiles, ClientError> {
+        copy_directory(self, from, to, replace).await
+    }
+}
+
+/// Copies everything in a directory, several files at once. Implements [`Tree::copy_directory`].
+async fn copy_directory(
+    tree: &Tree,
     from: &FileName,
     to: &FileName,
     replace: Replace,
@@ -30,7 +46,7 @@ pub(crate) async fn copy_directory(
         return Err(ClientError::Refused(Refusal::NameConflict));
     }
     let mut copied = CopiedFiles::default();
-    let mut listing = client.list(format!("{from}/"));
+    let mut listing = tree.list(format!("{from}/"));
     let mut copies = FuturesUnordered::new();
     loop {
         let entry = listing.next_entry().await?;
@@ -39,10 +55,10 @@ pub(crate) async fn copy_directory(
             let rest = entry.text().split_off(from.as_str().len());
             let name = FileName::new(format!("{to}{}", rest.trim_end_matches('/')))?;
             match entry {
-                ListEntry::File(file) => copies.push(client.copy(FileTarget::Id(file.file), name, replace)),
+                ListEntry::File(file) => copies.push(tree.copy(FileTarget::Id(file.file), name, replace)),
                 ListEntry::Directory(directory) => {
                     if let Some(attributes) = directory.attributes {
-                        client.make_directory(name, attributes).await?;
+                        tree.make_directory(name, attributes).await?;
                         copied.directories += 1;
                     }
                 }

@@ -19,9 +19,10 @@ mod segment;
 pub(crate) use prefix::verified_prefix;
 pub use segment::FileSnapshot;
 
-use crate::client::{Inner, PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::context::ClientContext;
 use crate::error::ClientError;
 use crate::memory::{MemoryBudget, MemoryPermit, TransferMemory};
+use crate::settings::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use bytes::Bytes;
 use dfs_core::id::{ChunkIndex, FileId, GroupIndex};
 use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX};
@@ -53,7 +54,7 @@ const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 /// The options of a download.
 #[derive(Clone, Debug)]
 pub struct DownloadRequest {
-    /// Number of chunks to read at the same time, at most [`PARALLEL_MAX`](crate::client::PARALLEL_MAX). If the chunks
+    /// Number of chunks to read at the same time, at most [`PARALLEL_MAX`](crate::settings::PARALLEL_MAX). If the chunks
     /// are large, fewer are read, so that they use at most 64 MiB of memory.
     pub parallel: usize,
     /// The range of bytes to read. `None` reads the whole file.
@@ -111,7 +112,7 @@ pub struct FileReader {
 impl FileReader {
     /// Starts to read ranges of a file in a background task.
     pub(crate) fn new(
-        client: Arc<Inner>,
+        client: Arc<ClientContext>,
         file: Arc<FileSnapshot>,
         known: GroupPage,
         spans: Vec<FileSpan>,
@@ -196,7 +197,7 @@ impl AsyncRead for FileReader {
 
 /// Reads the chunks that contain the ranges `spans`, several at once, and sends them to `pieces` in order.
 async fn read_spans(
-    client: &Inner,
+    client: &ClientContext,
     file: &FileSnapshot,
     known: GroupPage,
     spans: &[FileSpan],
@@ -300,7 +301,7 @@ async fn hand_on(
 /// Asks the metadata leader which storage nodes hold the chunks that `page` covers, but not beyond the group `last`. A
 /// group is up to 16 consecutive chunks.
 async fn locate_page(
-    client: &Inner,
+    client: &ClientContext,
     file: FileId,
     page: &LocationPage,
     last: GroupIndex,

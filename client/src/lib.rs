@@ -29,8 +29,10 @@
 //!
 //! Deliberately absent: actors, databases, and everything that only the command line needs.
 
-pub mod client;
+mod admin;
+mod client;
 pub mod cluster;
+mod context;
 mod copying;
 mod download;
 mod error;
@@ -45,10 +47,12 @@ mod removal;
 mod restoring;
 mod settings;
 mod source;
+mod tree;
 mod upload;
 mod verification;
 
-pub use client::{Client, ClusterNodes, DrainProgress};
+pub use admin::{Admin, ClusterNodes, DrainProgress};
+pub use client::Client;
 pub use copying::CopiedFiles;
 pub use download::{DownloadRequest, FileReader, FileSnapshot};
 pub use error::{ClientError, ErrorKind, TransferFailure};
@@ -57,8 +61,9 @@ pub use memory::TransferMemory;
 pub use progress::{AlreadyStored, Progress};
 pub use removal::Removal;
 pub use restoring::Restoration;
-pub use settings::ClientSettings;
+pub use settings::{ClientSettings, PARALLEL_DEFAULT, PARALLEL_MAX};
 pub use source::{FileSource, PipeSource, ReaderSource, Source, SourceChanged};
+pub use tree::Tree;
 pub use upload::{Resume, StagedUpload, UploadRequest};
 pub use verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 

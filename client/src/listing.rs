@@ -1,17 +1,18 @@
 //! Lists files and directories, one page at a time.
 
-use crate::client::Client;
-use crate::error::ClientError;
+use crate::context::ClientContext;
+use crate::error::{ClientError, Subject};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::{FileInfo, ListEntry, ListFiles};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Lists files and directories, sorted by name. Holds only one page of the list in memory.
 ///
 /// The list is not a snapshot: files that are created or deleted during the listing may or may not be included.
 #[derive(Debug)]
 pub struct Listing {
-    client: Client,
+    client: Arc<ClientContext>,
     prefix: String,
     /// The text of the last entry of the last page.
     after: Option<String>,
@@ -20,7 +21,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn new(client: Client, prefix: String) -> Listing {
+    pub(crate) fn new(client: Arc<ClientContext>, prefix: String) -> Listing {
         Listing { client, prefix, after: None, page: VecDeque::new(), more: true }
     }
 
@@ -38,7 +39,7 @@ impl Listing {
         }
     }
 
-    /// Returns the next file, or the next directory that was created with [`Client::make_directory`]. Returns `None`
+    /// Returns the next file, or the next directory that was created with [`Tree::make_directory`](crate::Tree::make_directory). Returns `None`
     /// after the last one. A directory comes before everything in it.
     ///
     /// # Errors
@@ -47,7 +48,7 @@ impl Listing {
         while self.page.is_empty() && self.more {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
             let request = ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
-            let page = self.client.list_page(&request).await?;
+            let page = self.client.leader.ask(&request, Subject::Cluster).await?;
             let last = page.entries.last().map(ListEntry::text);
             if page.more && last <= self.after {
                 return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));

@@ -3,8 +3,8 @@
 //! A request names many files by their ids, and deletes those whose names still begin with the prefix. So a file that was
 //! replaced or moved away after it was listed is kept.
 
-use crate::client::Client;
 use crate::error::{ClientError, ErrorKind};
+use crate::tree::Tree;
 use dfs_core::id::FileId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX};
 use dfs_core::wire::metadata::ListEntry;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// Maximum number of requests to delete many files that a client sends at once. More would delay other clients.
 const FILE_REQUESTS_IN_FLIGHT_MAX: usize = 2;
 
-/// The result of [`Client::delete_all`]: how many files were deleted, and how many were not.
+/// The result of [`Tree::delete_all`](crate::Tree::delete_all): how many files were deleted, and how many were not.
 #[derive(Debug, Default)]
 pub struct Removal {
     /// Number of deleted files.
@@ -31,18 +31,27 @@ pub struct Removal {
     pub stopped: Option<ClientError>,
 }
 
-/// Deletes everything whose name begins with `prefix`. Implements [`Client::delete_all`].
-pub(crate) async fn delete_all(
-    client: &Client,
-    prefix: String,
-    mut on_failure: impl FnMut(&ListEntry, &ClientError),
-) -> Removal {
+impl Tree {
+    /// Deletes all files and directories whose names begin with `prefix`, several at once. Files that are replaced, or
+    /// moved away from `prefix`, during the deletion are kept. `on_failure` is called for each entry that could not be
+    /// deleted.
+    pub async fn delete_all(
+        &self,
+        prefix: impl Into<String>,
+        on_failure: impl FnMut(&ListEntry, &ClientError),
+    ) -> Removal {
+        delete_all(self, prefix.into(), on_failure).await
+    }
+}
+
+/// Deletes everything whose name begins with `prefix`. Implements [`Tree::delete_all`](crate::Tree::delete_all).
+async fn delete_all(tree: &Tree, prefix: String, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
     let mut removal = Removal::default();
     // Directories are removed only after all files were deleted, so that the others keep their attributes.
     for (removes_directories, batch_max, in_flight_max) in
         [(false, DELETED_FILES_MAX, FILE_REQUESTS_IN_FLIGHT_MAX), (true, 1, CHANGES_IN_FLIGHT_MAX)]
     {
-        let mut listing = client.list(prefix.as_str());
+        let mut listing = tree.list(prefix.as_str());
         let (mut batch, mut is_listed) = (Vec::new(), false);
         let mut deletions = FuturesUnordered::new();
         while removal.stopped.is_none() && !is_listed {
@@ -54,7 +63,7 @@ pub(crate) async fn delete_all(
             }
             if batch.len() == batch_max || is_listed && !batch.is_empty() {
                 let (batch, prefix) = (std::mem::take(&mut batch), &prefix);
-                deletions.push(async move { (delete(client, prefix, &batch).await, batch) });
+                deletions.push(async move { (delete(tree, prefix, &batch).await, batch) });
             }
             if deletions.len() >= in_flight_max
                 && let Some((outcome, batch)) = deletions.next().await
@@ -74,10 +83,10 @@ pub(crate) async fn delete_all(
 
 /// Deletes listed files with one request, or one directory. Returns true for each entry that was deleted, and false for each
 /// that was already gone.
-async fn delete(client: &Client, prefix: &str, batch: &[ListEntry]) -> Result<Vec<bool>, ClientError> {
+async fn delete(tree: &Tree, prefix: &str, batch: &[ListEntry]) -> Result<Vec<bool>, ClientError> {
     if let [ListEntry::Directory(info)] = batch {
         // The directory disappears with its last entry, such as a directory in it that is removed later.
-        return match client.remove_directory(info.name.clone(), true).await {
+        return match tree.remove_directory(info.name.clone(), true).await {
             Err(ClientError::NotFound { .. }) => Ok(vec![false]),
             outcome => outcome.map(|()| vec![true]),
         };
@@ -87,7 +96,7 @@ async fn delete(client: &Client, prefix: &str, batch: &[ListEntry]) -> Result<Ve
         ListEntry::Directory(_) => None,
     };
     let files: Vec<FileId> = batch.iter().filter_map(file).collect();
-    let deleted: BTreeSet<FileId> = client.delete_listed(prefix, files.clone()).await?.into_iter().collect();
+    let deleted: BTreeSet<FileId> = tree.delete_listed(prefix, files.clone()).await?.into_iter().collect();
     Ok(files.iter().map(|file| deleted.contains(file)).collect())
 }
 

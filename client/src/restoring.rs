@@ -1,14 +1,14 @@
 //! Restores deleted files, several at once.
 
-use crate::client::Client;
 use crate::error::{ClientError, ErrorKind};
+use crate::tree::Tree;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{DeletedFile, DeletedPage, FileInfo, FileTarget, ListDeleted, RemovalReason, Replace};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// The result of [`Client::restore_all`]: how many files were restored, and how many were not.
+/// The result of [`Tree::restore_all`](crate::Tree::restore_all): how many files were restored, and how many were not.
 #[derive(Debug, Default)]
 pub struct Restoration {
     /// Number of restored files.
@@ -24,11 +24,35 @@ pub struct Restoration {
     pub stopped: Option<ClientError>,
 }
 
+impl Tree {
+    /// Restores the version of a file that was deleted or replaced last, under the name `to`. `replace` is
+    /// [`Replace::Never`] or [`Replace::Any`]. To restore another version, such as the one before a splice, copy its id.
+    ///
+    /// # Errors
+    /// No version with this name can be restored, or `to` exists and must not be replaced.
+    pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
+        match latest(self, name).await? {
+            Some(deleted) => self.copy(FileTarget::Id(deleted.info.file), to, replace).await,
+            None => Err(ClientError::NotFound { target: FileTarget::Name(name.clone()) }),
+        }
+    }
+
+    /// Restores all deleted files whose names begin with `prefix`, several at once. Names that are in use again stay as
+    /// they are. `on_failure` is called for each file that could not be restored.
+    pub async fn restore_all(
+        &self,
+        prefix: impl Into<String>,
+        on_failure: impl FnMut(&FileInfo, &ClientError),
+    ) -> Restoration {
+        restore_all(self, prefix.into(), on_failure).await
+    }
+}
+
 /// Returns the version of a file that was deleted or replaced last, if it can still be restored.
-pub(crate) async fn latest(client: &Client, name: &FileName) -> Result<Option<DeletedFile>, ClientError> {
+async fn latest(tree: &Tree, name: &FileName) -> Result<Option<DeletedFile>, ClientError> {
     let mut request = ListDeleted { prefix: name.to_string(), whole_name: true, after: None, limit: 16 };
     loop {
-        let page = next_page(client, &mut request).await?;
+        let page = next_page(tree, &mut request).await?;
         // Appending clients edit long logs to join small appends. Nobody wants these versions back.
         let wanted = page.files.into_iter().find(|deleted| deleted.reason != RemovalReason::Edited);
         if wanted.is_some() || request.after.is_none() {
@@ -38,8 +62,8 @@ pub(crate) async fn latest(client: &Client, name: &FileName) -> Result<Option<De
 }
 
 /// Requests the next page of deleted files. Afterwards, `request.after` is `None` if this was the last page.
-async fn next_page(client: &Client, request: &mut ListDeleted) -> Result<DeletedPage, ClientError> {
-    let page = client.list_deleted_page(request).await?;
+async fn next_page(tree: &Tree, request: &mut ListDeleted) -> Result<DeletedPage, ClientError> {
+    let page = tree.list_deleted_page(request).await?;
     if page.next.is_some() && page.next <= request.after {
         return Err(ClientError::InvalidReply("a page of deleted files does not follow the previous one"));
     }
@@ -47,19 +71,15 @@ async fn next_page(client: &Client, request: &mut ListDeleted) -> Result<Deleted
     Ok(page)
 }
 
-/// Restores all deleted files whose names begin with `prefix`. Implements [`Client::restore_all`].
-pub(crate) async fn restore_all(
-    client: &Client,
-    prefix: String,
-    mut on_failure: impl FnMut(&FileInfo, &ClientError),
-) -> Restoration {
+/// Restores all deleted files whose names begin with `prefix`. Implements [`Tree::restore_all`](crate::Tree::restore_all).
+async fn restore_all(tree: &Tree, prefix: String, mut on_failure: impl FnMut(&FileInfo, &ClientError)) -> Restoration {
     let mut done = Restoration::default();
     let mut copies = FuturesUnordered::new();
     let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
     let mut request = ListDeleted { prefix, whole_name: false, after: None, limit };
     let mut last_name: Option<FileName> = None;
     while done.stopped.is_none() {
-        let page = match next_page(client, &mut request).await {
+        let page = match next_page(tree, &mut request).await {
             Ok(page) => page,
             Err(error) => {
                 done.stopped = Some(error);
@@ -80,7 +100,7 @@ pub(crate) async fn restore_all(
                 continue;
             }
             copies.push(async move {
-                (client.copy(FileTarget::Id(info.file), info.name.clone(), Replace::Never).await, info)
+                (tree.copy(FileTarget::Id(info.file), info.name.clone(), Replace::Never).await, info)
             });
             if copies.len() >= CHANGES_IN_FLIGHT_MAX
                 && let Some((outcome, info)) = copies.next().await

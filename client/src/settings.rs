@@ -51,3 +51,8 @@ impl Default for ClientSettings {
         }
     }
 }
+
+/// Default number of chunks that an upload or a download transfers at the same time.
+pub const PARALLEL_DEFAULT: usize = 6;
+/// Maximum number of chunks that an upload or a download transfers at the same time.
+pub const PARALLEL_MAX: usize = 32;

@@ -28,10 +28,11 @@ pub(crate) use merge::{make_room, merge};
 pub use request::{Resume, UploadRequest};
 pub use staged::StagedUpload;
 
-use crate::client::{Inner, PARALLEL_MAX};
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject, TransferFailure};
 use crate::memory::MemoryBudget;
 use crate::progress::{AlreadyStored, Progress};
+use crate::settings::PARALLEL_MAX;
 use crate::source::Source;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
@@ -61,7 +62,7 @@ const AHEAD: usize = 2;
 
 /// Uploads the bytes of `source` as a new file. Implements [`Client::upload`](crate::Client::upload).
 pub(crate) async fn upload<S: Source>(
-    client: &Arc<Inner>,
+    client: &Arc<ClientContext>,
     source: S,
     request: UploadRequest<'_>,
 ) -> Result<FileInfo, ClientError> {
@@ -81,7 +82,7 @@ pub(crate) async fn upload<S: Source>(
 
 /// Uploads the bytes of `source` for an edit. Implements [`Client::stage`](crate::Client::stage).
 pub(crate) async fn stage<S: Source>(
-    client: &Arc<Inner>,
+    client: &Arc<ClientContext>,
     source: S,
     request: UploadRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
@@ -91,7 +92,7 @@ pub(crate) async fn stage<S: Source>(
 
 /// Makes the bytes of `source` durable, and then calls `finish`.
 async fn send<S: Source, T, F: Future<Output = Result<T, ClientError>>>(
-    client: &Arc<Inner>,
+    client: &Arc<ClientContext>,
     source: S,
     request: &UploadRequest<'_>,
     finish: impl Fn(StagedUpload) -> F,
@@ -177,7 +178,7 @@ impl<'a> OpenedUpload<'a> {
     /// Resumes an interrupted upload of the same source, or creates a new upload. `said` is the size of the source in
     /// bytes, `first` the checksum of the first chunk.
     async fn new(
-        client: &Inner,
+        client: &ClientContext,
         request: &'a UploadRequest<'a>,
         (said, first): (Option<u64>, Option<Digest>),
         size_hint: Option<u64>,
@@ -207,7 +208,7 @@ impl<'a> OpenedUpload<'a> {
 
     /// Resumes an interrupted upload of the same source. Returns `None` if there is none.
     async fn resume(
-        client: &Inner,
+        client: &ClientContext,
         request: &'a UploadRequest<'a>,
         (size, first): (u64, Option<Digest>),
     ) -> Result<Option<OpenedUpload<'a>>, ClientError> {
@@ -243,7 +244,7 @@ type Transfer<'a> = Abortable<BoxFuture<'a, (ChunkWrite, Result<ChunkWritten, Tr
 
 /// The state of an upload that is sending chunks.
 struct RunningUpload<'a> {
-    client: &'a Inner,
+    client: &'a ClientContext,
     plan: UploadPlan,
     /// The clock of the plan.
     stopwatch: Stopwatch,
@@ -257,7 +258,12 @@ struct RunningUpload<'a> {
 }
 
 impl<'a> RunningUpload<'a> {
-    fn new(client: &'a Inner, plan: UploadPlan, name: &'a FileName, progress: &'a dyn Progress) -> RunningUpload<'a> {
+    fn new(
+        client: &'a ClientContext,
+        plan: UploadPlan,
+        name: &'a FileName,
+        progress: &'a dyn Progress,
+    ) -> RunningUpload<'a> {
         RunningUpload {
             client,
             plan,

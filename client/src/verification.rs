@@ -49,7 +49,7 @@ impl Client {
     /// The same as for [`Client::verify`].
     pub async fn verify_all(&self, prefix: impl Into<String>, results: &Verification) -> Result<(), ClientError> {
         let run = Run::new(self, results);
-        let (mut listing, mut checks) = (self.list(prefix), FuturesUnordered::new());
+        let (mut listing, mut checks) = (self.tree().list(prefix), FuturesUnordered::new());
         while let Some(file) = listing.next().await? {
             let run = &run;
             checks.push(async move { run.check_file(&file).await });
@@ -106,7 +106,7 @@ impl<'a> Run<'a> {
             contents.insert(file.file, content);
         } else {
             for Extent { content: id, content_size: size, chunk_size, .. } in
-                self.client.extents(file.file).await?.extents
+                self.client.tree().extents(file.file).await?.extents
             {
                 contents.insert(id, Content { id, size, chunk_size });
             }
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
         let groups = content.chunk_size.chunk_count(content.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let (mut found, mut checks, mut next) = (CopyProblems::default(), FuturesUnordered::new(), 0);
         while u64::from(next) < groups {
-            let page = Arc::new(self.client.locate_page(file.file, content.id, GroupIndex(next)).await?);
+            let page = Arc::new(self.client.tree().locate_page(file.file, content.id, GroupIndex(next)).await?);
             if page.groups.is_empty() {
                 return Err(ClientError::InvalidReply("a page of locations has no groups"));
             }
@@ -178,7 +178,7 @@ impl<'a> Run<'a> {
         let mut states = holders.iter().flat_map(|holder| &holder.states);
         if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
             // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
-            let page = self.client.locate_page(file.file, content.id, group.group).await?;
+            let page = self.client.tree().locate_page(file.file, content.id, group.group).await?;
             // A copy has moved if the chunk now has enough others.
             let now = page.groups.first().map_or(&[][..], |group| &group.holders);
             let has_moved = |node, slot| {
@@ -226,7 +226,7 @@ impl<'a> Run<'a> {
                 Some((address, token)) => {
                     let request = CheckCopies { blob: group.blob, copies: copies.collect(), token: *token };
                     let bytes = chunk_bytes.saturating_mul(u32::try_from(held.len()).unwrap_or(u32::MAX));
-                    self.nodes.check(&self.client.0, *address, &request, bytes).await
+                    self.nodes.check(&self.client.context, *address, &request, bytes).await
                 }
                 None => Err(CallError::TimedOut),
             };

@@ -28,32 +28,36 @@
 //!
 //! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums; callers do that.
 
+mod allocator;
 mod compaction;
 pub mod conformance;
 mod damaged;
 mod deletion;
 mod flush;
 mod hang;
+mod health;
+mod holes;
 mod identity;
 mod index;
 pub mod inspect;
 mod lost;
 mod maintenance;
 mod newest;
+mod piece;
 mod reader;
 pub mod record;
+mod records;
 mod recovery;
 mod scan;
 mod segment;
-mod shared;
 mod space;
-mod spare;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 mod write_claims;
 mod writer;
 
+pub use allocator::release_for_index;
 pub use deletion::DeletedRecords;
 pub use identity::StoreMembership;
 pub use index::{forget_index_damage, is_index_damaged};
@@ -61,7 +65,6 @@ pub use maintenance::{CheckCounts, StoredChunk};
 pub use reader::ChunkReader;
 pub use record::{Position, RecordKey};
 pub use segment::DIRECTORY;
-pub use spare::release_for_index;
 pub use writer::ChunkWriter;
 
 use crate::disk::Disk;
@@ -74,9 +77,11 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::StoreKey;
 use dfs_core::wire::chunk::HeldChunk;
 use dfs_core::wire::metadata::StorageLoad;
+use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
+use flush::WriteLanes;
 use identity::Identity;
-use shared::SharedStore;
+use records::StoredRecords;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -243,7 +248,11 @@ pub enum BeginWrite {
 /// A handle to the chunk store, which keeps the chunks of a storage node on its disk. Clones refer to the same store.
 #[derive(Clone)]
 pub struct ChunkStore {
-    shared: Arc<SharedStore>,
+    stored: Arc<StoredRecords>,
+    lanes: Arc<WriteLanes>,
+    membership: Arc<Mutex<Option<StoreMembership>>>,
+    /// True if the start has found that the store may lack chunks that it had before.
+    may_have_lost: bool,
     _tasks: Arc<[OwnedTask<()>; 3]>,
 }
 
@@ -265,13 +274,21 @@ impl ChunkStore {
                 index::note_index_damage(&*disk)?;
             }
             let recovered = recovered?;
-            Ok(Arc::new(SharedStore::new(owned, disk, recovered, settings, sequence, now)))
+            let (membership, may_have_lost) = (recovered.identity.membership, recovered.may_have_lost);
+            let stored = Arc::new(StoredRecords::new(owned, disk, recovered, &settings, now));
+            Ok((Arc::new(WriteLanes::new(stored, sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
         };
-        let shared = scope_blocking(scope, work).await?;
-        let housekeeping = scope.spawn(keep_house(Arc::downgrade(&shared))).owned();
-        let compacting = scope.spawn(compaction::compact(Arc::downgrade(&shared))).owned();
-        let watching = scope.spawn(hang::watch(Arc::downgrade(&shared))).owned();
-        Ok(ChunkStore { shared, _tasks: Arc::new([housekeeping, compacting, watching]) })
+        let (lanes, membership, may_have_lost) = scope_blocking(scope, work).await?;
+        let housekeeping = scope.spawn(keep_house(Arc::downgrade(&lanes))).owned();
+        let compacting = scope.spawn(compaction::compact(Arc::downgrade(&lanes))).owned();
+        let watching = scope.spawn(hang::watch(Arc::downgrade(&lanes))).owned();
+        Ok(ChunkStore {
+            stored: lanes.stored.clone(),
+            lanes,
+            membership,
+            may_have_lost,
+            _tasks: Arc::new([housekeeping, compacting, watching]),
+        })
     }
 
     /// Starts to write a chunk of `length` bytes, unless the chunk is already stored. `epoch` is the current epoch of
@@ -281,21 +298,21 @@ impl ChunkStore {
     /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`], [`StoreError::WrongLength`] if a chunk
     /// cannot have this length.
     pub async fn begin_write(&self, chunk: ChunkId, epoch: Epoch, length: u32) -> Result<BeginWrite, StoreError> {
-        self.shared.check()?;
-        if self.shared.is_hanging() {
+        self.stored.health.check()?;
+        if self.stored.health.is_hanging() {
             return Err(StoreError::Hangs);
         }
         if !(1..=CHUNK_BYTES_MAX).contains(&length) {
             return Err(StoreError::WrongLength);
         }
         let key = RecordKey { chunk, epoch };
-        let claim = self.shared.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
-        let (shared, now) = (self.shared.clone(), Instant::now());
-        match shared.try_begin(claim, length, now) {
+        let claim = self.stored.claims.claim(key).ok_or(StoreError::WriteInProgress)?;
+        let (lanes, now) = (self.lanes.clone(), Instant::now());
+        match ChunkWriter::try_begin(&lanes, claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
-                let begun = scope_blocking(&self.shared.scope, move || shared.begin(claim, length, now));
-                self.shared.unless_hanging(begun).await?
+                let begun = scope_blocking(&self.stored.scope, move || ChunkWriter::begin(&lanes, claim, length, now));
+                self.stored.health.unless_hanging(begun).await?
             }
         }
     }
@@ -306,7 +323,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Missing`], [`StoreError::Damaged`], [`StoreError::Unreadable`].
     pub async fn read(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
-        match ChunkReader::open_cached(&self.shared, RecordKey { chunk, epoch }) {
+        match ChunkReader::open_cached(&self.stored, RecordKey { chunk, epoch }) {
             Some(reader) => Ok(reader),
             None => self.read_cold(chunk, epoch).await,
         }
@@ -317,11 +334,11 @@ impl ChunkStore {
     /// # Errors
     /// Those of [`ChunkStore::read`].
     pub async fn read_cold(&self, chunk: ChunkId, epoch: Epoch) -> Result<ChunkReader, StoreError> {
-        if self.shared.closed.load(Ordering::Acquire) {
+        if self.stored.health.closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
-        let shared = self.shared.clone();
-        scope_blocking(&self.shared.scope, move || ChunkReader::open(shared, RecordKey { chunk, epoch })).await
+        let stored = self.stored.clone();
+        scope_blocking(&self.stored.scope, move || ChunkReader::open(stored, RecordKey { chunk, epoch })).await
     }
 
     /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those
@@ -330,33 +347,33 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
-        self.shared.check()?;
-        let shared = self.shared.clone();
-        scope_blocking(&self.shared.scope, move || shared.held(blob, group, epoch)).await
+        self.stored.health.check()?;
+        let stored = self.stored.clone();
+        scope_blocking(&self.stored.scope, move || stored.held(blob, group, epoch)).await
     }
 
     /// Returns true if the stored record of this chunk and epoch is known to be damaged.
     #[must_use]
     pub fn is_damaged(&self, chunk: ChunkId, epoch: Epoch) -> bool {
-        self.shared.damaged.contains_key(&RecordKey { chunk, epoch })
+        self.stored.damaged.contains_key(&RecordKey { chunk, epoch })
     }
 
     /// Returns the random id that this chunk store got when its data directory was created.
     #[must_use]
     pub fn id(&self) -> StoreId {
-        self.shared.owner.store
+        self.stored.owner.store
     }
 
     /// Returns the cluster that this chunk store belongs to, or `None` if the store has not joined one.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
-        self.shared.membership.lock().map(|membership| membership.cluster)
+        self.membership.lock().map(|membership| membership.cluster)
     }
 
     /// Returns the key with which the node checks tokens, or `None` if the store has not joined a cluster.
     #[must_use]
     pub fn key(&self) -> Option<StoreKey> {
-        self.shared.membership.lock().map(|membership| membership.key)
+        self.membership.lock().map(|membership| membership.key)
     }
 
     /// Records on disk to which cluster this chunk store belongs. Later, only the history of the cluster's metadata and
@@ -366,10 +383,10 @@ impl ChunkStore {
     /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors if the store is
     /// stopping or cannot write to its disk.
     pub async fn join(&self, joined: StoreMembership) -> Result<(), StoreError> {
-        self.shared.check()?;
-        let shared = self.shared.clone();
+        self.stored.health.check()?;
+        let (stored, membership) = (self.stored.clone(), self.membership.clone());
         let save = move || {
-            let present = *shared.membership.lock();
+            let present = *membership.lock();
             match present {
                 Some(present) if present == joined => return Ok(()),
                 Some(StoreMembership { cluster, .. })
@@ -379,37 +396,50 @@ impl ChunkStore {
                 }
                 _ => {}
             }
-            let identity = Identity { owner: shared.owner, membership: Some(joined) };
-            let saved = identity.save(&*shared.disk).map_err(|error| StoreError::of_write(&error));
+            let identity = Identity { owner: stored.owner, membership: Some(joined) };
+            let saved = identity.save(&*stored.disk).map_err(|error| StoreError::of_write(&error));
             if saved.is_ok() || present.is_some() {
-                *shared.membership.lock() = Some(joined);
+                *membership.lock() = Some(joined);
             }
             saved
         };
-        self.shared.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+        self.lanes.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+    }
+
+    /// From now on, holds space for a backup of the metadata that is somewhat larger than `backup_bytes`.
+    pub fn hold_space_for_backup(&self, backup_bytes: u64) {
+        self.stored.allocator.hold_space_for_backup(backup_bytes);
+    }
+
+    /// Makes room for the next `bytes` of a backup of the metadata. Leaves enough for a deletion. Blocks the thread.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::StorageFull`], or another error of the disk.
+    pub fn make_room_for_backup(&self, bytes: u64) -> io::Result<()> {
+        self.stored.allocator.make_room_for_backup(bytes)
     }
 
     /// Returns the name of each worker thread of the chunk store, and the number of jobs that wait for that thread.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
-        [("chunk-writes", self.shared.writes.waiting()), ("chunk-flushes", self.shared.flushes.waiting())]
+        [("chunk-writes", self.lanes.writes.waiting()), ("chunk-flushes", self.lanes.flushes.waiting())]
     }
 
     /// Returns the chunk store's load: its disk space, chunks, reads and writes. Does not access the disk.
     #[must_use]
     pub fn load(&self) -> StorageLoad {
-        self.shared.load()
+        self.stored.load()
     }
 
     /// Returns true if the disk has failed. The chunk store then accepts no more work.
     #[must_use]
     pub fn is_failed(&self) -> bool {
-        self.shared.is_failed()
+        self.stored.health.is_failed()
     }
 
     /// Waits until the disk of the chunk store fails. Never returns otherwise.
     pub async fn failed(&self) {
-        let mut failed = self.shared.failed.subscribe();
+        let mut failed = self.stored.health.failed.subscribe();
         // This cannot fail, because `self` holds the sender.
         let _ = failed.wait_for(|failed| *failed).await;
     }
@@ -417,32 +447,34 @@ impl ChunkStore {
     /// Closes the chunk store: completes writes for which [`ChunkWriter::seal`] was already called, saves the index and
     /// unlocks the data directory. Other writes are abandoned. Does nothing if the store is already closed.
     pub async fn close(&self) {
-        if self.shared.closed.swap(true, Ordering::AcqRel) {
+        if self.stored.health.closed.swap(true, Ordering::AcqRel) {
             return;
         }
-        self.shared.sealed.idle().await;
-        let shared = self.shared.clone();
-        let _ = self.shared.writes.run(move || shared.writes_closed.store(true, Ordering::Release)).await;
-        let shared = self.shared.clone();
-        let _ = self.shared.flushes.run(move || shared.finish()).await;
+        self.lanes.sealed.idle().await;
+        let stored = self.stored.clone();
+        let _ = self.lanes.writes.run(move || stored.health.writes_closed.store(true, Ordering::Release)).await;
+        let stored = self.stored.clone();
+        let _ = self.lanes.flushes.run(move || stored.finish()).await;
     }
 }
 
 /// Background task of a chunk store: regularly updates the known free disk space, and saves a checkpoint of the index
 /// when one is due.
-async fn keep_house(shared: Weak<SharedStore>) {
+async fn keep_house(lanes: Weak<WriteLanes>) {
     let mut saved = Instant::now();
     loop {
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
-        let Some(shared) = shared.upgrade() else { return };
+        let Some(lanes) = lanes.upgrade() else { return };
+        let stored = &lanes.stored;
         let now = Instant::now();
-        let looking = shared.clone();
-        let _ = shared.scope.blocking(move || looking.look_at_space(now)).await;
-        let unsaved = shared.unsaved_bytes.load(Ordering::Acquire);
-        let has_changed = unsaved > 0 || shared.may_have_empty_segments.load(Ordering::Acquire);
+        let looking = stored.clone();
+        let _ =
+            stored.scope.blocking(move || looking.allocator.look_at_space(now, looking.health.check().is_ok())).await;
+        let unsaved = stored.unsaved_bytes.load(Ordering::Acquire);
+        let has_changed = unsaved > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
         if unsaved >= CHECKPOINT_BYTES || has_changed && now.saturating_duration_since(saved) >= CHECKPOINT_INTERVAL {
-            let saving = shared.clone();
-            let outcome = shared.flushes.run(move || saving.save_checkpoint()).await;
+            let saving = stored.clone();
+            let outcome = lanes.flushes.run(move || saving.save_checkpoint()).await;
             if outcome != Ok(Ok(())) {
                 return;
             }

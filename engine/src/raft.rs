@@ -9,21 +9,26 @@
 //!
 //! Deliberately absent: the meaning of commands (`dfs_core::meta`), permissions, and retries.
 
+mod addresses;
 mod agreement;
 pub mod backup;
 mod clock;
 mod codec;
 mod elections;
 mod handle;
+mod initialisation;
 pub mod inspect;
 mod introductions;
+mod local_member;
 mod log_store;
 mod member_faults;
+mod member_view;
 mod members;
 mod network;
 mod own_member;
 mod participation;
 mod pending_write;
+mod reader;
 mod recovery;
 mod runtime;
 mod serve;
@@ -34,11 +39,13 @@ mod state_machine;
 mod types;
 mod view;
 mod wire;
+mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use handle::{InitialiseError, RaftHandle};
+pub use handle::RaftHandle;
+pub use initialisation::InitialiseError;
 pub use recovery::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource};
 pub use state::{LogProgress, MemberProgress, RaftState};
 pub use view::StateView;
@@ -50,12 +57,11 @@ use dfs_core::id::NodeId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
-use handle::{EngineParts, RunningEngine};
+use local_member::LocalMember;
 use log_store::{LogOpenError, LogStore};
 use network::RaftNetwork;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{Config, SnapshotPolicy};
-use own_member::OwnMember;
 use state_machine::StateMachine;
 use std::io;
 use std::net::SocketAddr;
@@ -199,9 +205,8 @@ impl RaftEngine {
         };
         let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
         let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
-        let own = OwnMember::start(config.clone(), network.clone(), log).await?;
-        let entropy = world.entropy.clone();
-        Ok(RunningEngine::start(EngineParts { own, config, network, disk, entropy, address, seeds }))
+        let local = LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
+        Ok(RaftHandle::new(local, seeds))
     }
 }
 

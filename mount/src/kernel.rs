@@ -400,7 +400,7 @@ impl Filesystem for KernelRequests {
     }
 
     fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
-        self.serve(request, reply, async move |volume| volume.client.status().await.map_err(errno));
+        self.serve(request, reply, async move |volume| volume.client.admin().status().await.map_err(errno));
     }
 
     fn setxattr(

@@ -73,10 +73,10 @@ struct MemoryLimits {
 impl Volume {
     pub async fn new(world: &World, client: Client, settings: MountSettings) -> Result<Arc<Volume>, MountError> {
         let (default_attributes, now) = (world.wall_clock.now().into(), Instant::now());
-        client.who_leads().await?;
+        client.admin().who_leads().await?;
         let root = match &settings.prefix {
             None => InodeState::new(StoredEntry::Directory { is_kept: true }, default_attributes, now),
-            Some(prefix) => match client.find(prefix.clone()).await? {
+            Some(prefix) => match client.tree().find(prefix.clone()).await? {
                 Some(entry @ ListEntry::Directory(_)) => InodeState::found(&entry, default_attributes, now),
                 _ => return Err(MountError::NoPrefix(prefix.clone())),
             },

@@ -224,14 +224,14 @@ impl CheckedUser<'_> {
 
     /// Deletes the file with this name.
     pub async fn delete(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let deletion = self.user.client().delete(FileTarget::Name(name.clone()));
+        let deletion = self.user.client().tree().delete(FileTarget::Name(name.clone()));
         self.record_deletion(name, async { deletion.await.map(|info| Some(info.file)) }).await
     }
 
     /// Looks up the id of the file with this name, and deletes the file by its id. Fails if the file does not exist.
     pub async fn delete_by_id(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let info = self.finish("stat", name, self.user.client().stat(FileTarget::Name(name.clone()))).await??;
-        let deletion = self.user.client().delete(FileTarget::Id(info.file));
+        let info = self.finish("stat", name, self.user.client().tree().stat(FileTarget::Name(name.clone()))).await??;
+        let deletion = self.user.client().tree().delete(FileTarget::Id(info.file));
         self.record_deletion(name, async { deletion.await.map(|info| Some(info.file)) }).await
     }
 
@@ -239,8 +239,8 @@ impl CheckedUser<'_> {
     pub async fn delete_listed(&self, name: &FileName) -> Result<OperationResult, AnyError> {
         let client = self.user.client();
         let deletion = async {
-            let info = client.stat(FileTarget::Name(name.clone())).await?;
-            Ok(client.delete_listed(name.as_str(), vec![info.file]).await?.first().copied())
+            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
+            Ok(client.tree().delete_listed(name.as_str(), vec![info.file]).await?.first().copied())
         };
         self.record_deletion(name, deletion).await
     }
@@ -270,7 +270,7 @@ impl CheckedUser<'_> {
 
     /// Reads the metadata of a file.
     pub async fn stat(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let stat = self.user.client().stat(FileTarget::Name(name.clone()));
+        let stat = self.user.client().tree().stat(FileTarget::Name(name.clone()));
         self.record("stat", name, Operation::Stat, async { self.found(self.finish("stat", name, stat).await?) }).await
     }
 
@@ -287,7 +287,7 @@ impl CheckedUser<'_> {
         let client = self.user.client();
         let opened = async {
             let named = FileTarget::Name(name.clone());
-            let target = if by_id { FileTarget::Id(client.stat(named).await?.file) } else { named };
+            let target = if by_id { FileTarget::Id(client.tree().stat(named).await?.file) } else { named };
             client.open(target, &DownloadRequest::default()).await
         };
         let reader = match opened.await {
@@ -324,7 +324,7 @@ impl CheckedUser<'_> {
 
     async fn download_range(&self, name: &FileName, range: ByteRange) -> Result<(FileInfo, Vec<u8>), ClientError> {
         let client = self.user.client();
-        let info = client.stat(FileTarget::Name(name.clone())).await?;
+        let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
         let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
         let bytes = client.download(&info, &request)?.read_all().await?;
         Ok((info, bytes))
@@ -334,7 +334,7 @@ impl CheckedUser<'_> {
     pub async fn resume_read(&self, name: &FileName, mut copy: Vec<u8>) -> Result<(), AnyError> {
         let client = self.user.client();
         let reading = async {
-            let info = client.stat(FileTarget::Name(name.clone())).await?;
+            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
             let first = client.verified_prefix(&info, Cursor::new(copy.clone())).await?;
             copy.truncate(usize::try_from(first).unwrap_or(copy.len()));
             if first < info.size {

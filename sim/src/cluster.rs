@@ -184,7 +184,7 @@ impl Cluster {
     /// In a healthy cluster all nodes are alive, all metadata nodes have applied the same log entries, and no chunk
     /// lacks copies.
     pub async fn find_problem(&self, user: &User) -> Option<String> {
-        let status = match user.client().status().await {
+        let status = match user.client().admin().status().await {
             Ok(status) => status,
             Err(error) => return Some(format!("no leader answers: {error}")),
         };
@@ -217,7 +217,7 @@ impl Cluster {
                 Err(error) => return Some(format!("{} does not answer: {error}", member.name())),
             }
         }
-        let nodes = match user.client().nodes().await {
+        let nodes = match user.client().admin().nodes().await {
             Ok(nodes) => nodes,
             Err(error) => return Some(format!("no leader answers: {error}")),
         };

@@ -92,14 +92,14 @@ pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>
 /// Describes a chunk of the file that has too few copies. Returns `None` if there is no such chunk.
 async fn find_missing_copies(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
     let client = judge.user.client();
-    let info = match client.stat(FileTarget::Name(name.clone())).await {
+    let info = match client.tree().stat(FileTarget::Name(name.clone())).await {
         Err(ClientError::NotFound { .. }) => return Ok(None),
         info => info?,
     };
     let groups = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
     let mut next = 0;
     while u64::from(next) < groups {
-        let page = client.locate_page(info.file, info.file, GroupIndex(next)).await?.groups;
+        let page = client.tree().locate_page(info.file, info.file, GroupIndex(next)).await?.groups;
         let slots = |group: &GroupLocations| 0..u32::try_from(group.chunks.len()).unwrap_or(0);
         for (slot, group) in page.iter().flat_map(|group| slots(group).map(move |slot| (slot, group))) {
             let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };

@@ -139,6 +139,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
     client
+        .admin()
         .change_settings(space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect())
         .await?;
     // A storage node compares its disk with the metadata soon after its start, and then only daily.
@@ -152,7 +153,7 @@ async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdic
     loop {
         sleep(Duration::from_secs(60)).await;
         cluster.check()?;
-        let status = client.status().await?;
+        let status = client.admin().status().await?;
         let listed = status.restorable_bytes + status.pending_deletion_bytes;
         let garbage = if listed == 0 { cluster.find_garbage()? } else { Vec::new() };
         if listed == 0 && garbage.is_empty() {
@@ -203,7 +204,7 @@ async fn rounds(
             Some((node, NodeMode::Draining)) if random.chance(500_000) => {
                 operator::replace_drained(cluster, judge, node).await?
             }
-            Some((node, _)) => judge.user.client().set_node_mode(node.id, NodeMode::Active).await?,
+            Some((node, _)) => judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?,
             None => {}
         }
         if plan.holds_uploads && random.chance(OPERATOR_PPM) {
@@ -236,7 +237,7 @@ async fn rounds(
         if plan.moves_copies {
             let earlier = FileName::new(format!("probe/{}", random.within(1..=number)))?;
             let copies = u8::try_from(random.within(3..=(plan.shape.storage - 1).max(3)))?;
-            judge.user.client().set_replication(earlier, Some(copies)).await?;
+            judge.user.client().tree().set_replication(earlier, Some(copies)).await?;
             operator::move_to_zone(cluster, judge, plan.storage_node(random), random.within(1..=2)).await?;
         }
         if plan.changes_settings && random.chance(500_000) {
@@ -258,11 +259,11 @@ async fn change_mode(
         return Ok(None);
     }
     let (client, node) = (judge.user.client(), plan.storage_node(random));
-    let status = client.status().await?;
+    let status = client.admin().status().await?;
     let until = status.cluster_time.plus(Duration::from_secs(random.within(1..=120)));
     let drains = plan.shape.storage > u64::from(status.replication) && random.chance(600_000);
     let mode = if drains { NodeMode::Draining } else { NodeMode::Maintenance { until } };
-    match client.set_node_mode(node.id, mode).await {
+    match client.admin().set_node_mode(node.id, mode).await {
         Err(ClientError::Refused(Refusal::DomainNeeded(_))) if plan.nodes_per_host > 1 => Ok(None),
         set => Ok(set.map(|()| Some((node, mode)))?),
     }

@@ -52,14 +52,14 @@ pub async fn recover_older_metadata(
         cluster.inject(Fault::new(FaultKind::Stop, survivor)).await?;
     }
     client.put(&lost, &content[..]).await?;
-    client.delete(FileTarget::Name(file.name)).await?;
+    client.tree().delete(FileTarget::Name(file.name)).await?;
 
     replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored).await?;
 
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
     match (client.get(&deleted).await.map(|read| read == content), client.get(&lost).await.map(drop)) {
         (Ok(true), Err(ClientError::NotFound { .. })) => {
-            Ok(client.make_directory(FileName::new(lost)?, file.attributes).await?)
+            Ok(client.tree().make_directory(FileName::new(lost)?, file.attributes).await?)
         }
         read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{deleted} and {lost}: {read:?}")).into()),
     }
@@ -84,7 +84,7 @@ pub async fn restore_old_metadata(
     let copies: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
     let newer = format!("restored/{number}/newer");
     client.put(&newer, &content[..]).await?;
-    sleep(2 * client.settings().await?.heartbeat_interval()).await;
+    sleep(2 * client.admin().settings().await?.heartbeat_interval()).await;
     cluster.until_whole(judge.user).await?;
     let stored = cluster.stored_chunks()?;
     let backup = read_backup(client).await?;
@@ -97,12 +97,12 @@ pub async fn restore_old_metadata(
         cluster.recover(*node).await?;
     }
     for directory in 0..FORKED_ENTRIES {
-        client.make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes).await?;
+        client.tree().make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older.attributes).await?;
     }
     cluster.recover_all().await?;
     sleep(NOTICED_WITHIN + time).await;
     judge.shared.tally.checked(OLD_METADATA_IS_STOPPED, 1);
-    let (problems, read) = (client.status().await?.problems, client.get(&newer).await.map(drop));
+    let (problems, read) = (client.admin().status().await?.problems, client.get(&newer).await.map(drop));
     let is_refused = matches!(read, Err(ClientError::Refused(Refusal::RecoveryNeeded)));
     if !is_refused || !matches!(problems.first(), Some(Problem::MetadataOutdated(_))) {
         return Err(Failure::correctness(OLD_METADATA_IS_STOPPED, format!("{problems:?}; {newer}: {read:?}")).into());
@@ -144,7 +144,7 @@ async fn replace_metadata(
 /// Gives up the chunks of files that recoveries have lost.
 pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
-    Ok(client.discard_unknown_chunks(client.status().await?.history).await?)
+    Ok(client.admin().discard_unknown_chunks(client.admin().status().await?.history).await?)
 }
 
 /// Returns a backup as a file that a recovery on `node` can read.
@@ -157,7 +157,7 @@ fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<R
 async fn read_backup(client: &Client) -> Result<Vec<u8>, AnyError> {
     let (mut backup, mut position) = (Vec::new(), None);
     loop {
-        let page = client.read_backup(position).await?;
+        let page = client.admin().read_backup(position).await?;
         backup.extend(page.bytes);
         position = page.next;
         if position.is_none() {
@@ -170,7 +170,7 @@ async fn read_backup(client: &Client) -> Result<Vec<u8>, AnyError> {
 pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     let began = Instant::now();
     loop {
-        let left = judge.user.client().drain_progress(node.id, began).await?;
+        let left = judge.user.client().admin().drain_progress(node.id, began).await?;
         if left.is_done() {
             judge.shared.tally.checked(DRAINS_END, 1);
             return Ok(());
@@ -186,7 +186,7 @@ pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
 pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     until_drained(judge, node).await?;
     cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
-    judge.user.client().set_node_mode(node.id, NodeMode::Removed).await?;
+    judge.user.client().admin().set_node_mode(node.id, NodeMode::Removed).await?;
     cluster.recover(node).await?;
     cluster.until_whole(judge.user).await.map(drop)
 }
@@ -201,7 +201,7 @@ pub async fn replace_during_upload(
     let chunk = u64::from(CHUNK_BYTES);
     let upload = HeldUpload::begin(judge, FileName::new(format!("held/{number}"))?, 7 * chunk / 2, 5 * chunk).await?;
     for node in nodes {
-        match judge.user.client().set_node_mode(node.id, NodeMode::Draining).await {
+        match judge.user.client().admin().set_node_mode(node.id, NodeMode::Draining).await {
             Err(ClientError::Refused(Refusal::DomainNeeded(_))) => continue,
             set => set?,
         }
@@ -228,7 +228,8 @@ pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
     let (client, began) = (judge.user.client(), Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
-        let (balance, totals) = (client.status().await?.repair.balance, client.count_copies(None, drop).await?);
+        let (balance, totals) =
+            (client.admin().status().await?.repair.balance, client.admin().count_copies(None, drop).await?);
         if balance.state == BalanceState::Balanced && totals.misplaced == 0 {
             judge.shared.tally.checked(MOVES_END, 1);
             return Ok(());

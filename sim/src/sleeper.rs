@@ -94,7 +94,10 @@ impl<'w> Sleeper<'w> {
             prepared.push((kind, lead_ms, observe(client, kind, &name).await?, name));
         }
         // The client connects and learns the cluster time now, so that each request is the next thing that it sends.
-        user.client().copy(FileTarget::Name(source.clone()), FileName::new("sleeper/first")?, Replace::Any).await?;
+        user.client()
+            .tree()
+            .copy(FileTarget::Name(source.clone()), FileName::new("sleeper/first")?, Replace::Any)
+            .await?;
         let before: Vec<Observation> = prepared.iter().map(|(_, _, before, _)| *before).collect();
         let lost = Instant::now() + PREPARATION;
         let start = |(kind, lead_ms, _, name): (RequestKind, u64, _, FileName)| {
@@ -187,21 +190,21 @@ async fn send(
             client.commit_edit(&staged, Edit { base: None, ranges, size, attributes, target }).await.map(drop)
         }
         RequestKind::Copy => {
-            is_due.then(|()| client.copy(FileTarget::Name(source), name, Replace::Any)).await.map(drop)
+            is_due.then(|()| client.tree().copy(FileTarget::Name(source), name, Replace::Any)).await.map(drop)
         }
-        RequestKind::Delete => is_due.then(|()| client.delete(FileTarget::Name(name))).await.map(drop),
+        RequestKind::Delete => is_due.then(|()| client.tree().delete(FileTarget::Name(name))).await.map(drop),
         RequestKind::Move => {
             let to = FileName::new(format!("{name}-moved"))?;
-            is_due.then(|()| client.rename(name, to, true)).await.map(drop)
+            is_due.then(|()| client.tree().rename(name, to, true)).await.map(drop)
         }
         RequestKind::Undelete => {
             let request = ListDeleted { prefix: name.to_string(), whole_name: true, after: None, limit: 1 };
-            let removed = client.list_deleted_page(&request).await?.files.pop();
+            let removed = client.tree().list_deleted_page(&request).await?.files.pop();
             let removed = FileTarget::Id(removed.ok_or(ClientError::Refused(Refusal::NotFound))?.info.file);
-            is_due.then(|()| client.copy(removed, name, Replace::Any)).await.map(drop)
+            is_due.then(|()| client.tree().copy(removed, name, Replace::Any)).await.map(drop)
         }
         RequestKind::Settings => {
-            let other = client.settings().await?.get(SETTING) % 100 + 1;
+            let other = client.admin().settings().await?.get(SETTING) % 100 + 1;
             is_due.then(|()| set(client, other)).await
         }
     }
@@ -209,16 +212,16 @@ async fn send(
 
 async fn observe(client: &Client, kind: RequestKind, name: &FileName) -> Result<Observation, ClientError> {
     if kind == RequestKind::Settings {
-        return Ok(Observation::Setting(client.settings().await?.get(SETTING)));
+        return Ok(Observation::Setting(client.admin().settings().await?.get(SETTING)));
     }
-    match client.stat(FileTarget::Name(name.clone())).await {
+    match client.tree().stat(FileTarget::Name(name.clone())).await {
         Err(ClientError::NotFound { .. }) => Ok(Observation::File(None)),
         found => found.map(|info| Observation::File(Some((info.file, info.size)))),
     }
 }
 
 async fn set(client: &Client, value: u64) -> Result<(), ClientError> {
-    client.change_settings(vec![SettingChange { key: SETTING, value }]).await.map(drop)
+    client.admin().change_settings(vec![SettingChange { key: SETTING, value }]).await.map(drop)
 }
 
 async fn write(client: &Client, name: &FileName, bytes: u64, replace: Replace) -> Result<(), ClientError> {

@@ -137,9 +137,9 @@ async fn measure(
     rounds: u16,
     parts_bench: Option<PartsBench>,
 ) -> Result<Report, Failure> {
-    let nodes = bench.client().nodes().await?;
+    let nodes = bench.client().admin().nodes().await?;
     let mut report = Report::default();
-    let replication = bench.client().settings().await?.replication;
+    let replication = bench.client().admin().settings().await?.replication;
     let mut parts = Parts::new(replication.into());
     for round in 0..=rounds {
         match round {

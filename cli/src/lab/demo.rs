@@ -123,8 +123,8 @@ async fn play(
     let expected = sha256(world, file).await?;
     upload(world, &client, file, name, journal).await?;
 
-    let leader = NodeName::metadata(client.status().await?.leader.node);
-    let nodes = client.nodes().await?.storage;
+    let leader = NodeName::metadata(client.admin().status().await?.leader.node);
+    let nodes = client.admin().nodes().await?.storage;
     let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
     let fullest = fullest.ok_or_else(|| Failure::new(Exit::Failure, "the cluster has no storage node"))?;
     for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
@@ -133,7 +133,7 @@ async fn play(
         journal.add("kill", format!("{name}, {role}"), started);
     }
     let started = Instant::now();
-    let leader = NodeName::metadata(client.status().await?.leader.node);
+    let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     journal.add("elect", format!("{leader} is the new leader"), started);
 
     let copy = directory.path.join("copy");
@@ -172,7 +172,7 @@ async fn download(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let progress = ProgressDisplay::new("downloading", name.as_str(), false);
-    let file = client.stat(FileTarget::Name(name.clone())).await?;
+    let file = client.tree().stat(FileTarget::Name(name.clone())).await?;
     let part = PartFile::create(copy, &world.entropy)?;
     download_file(world, client, &file, (part, 0), DownloadRequest::default(), &progress).await?;
     let took = started.elapsed();

@@ -138,7 +138,7 @@ impl Launcher {
         let names = record.shape.names().filter(|name| !missing.contains(*name)).collect();
         self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure)).await?;
         if is_new {
-            record.cluster = Some(client.status().await?.cluster);
+            record.cluster = Some(client.admin().status().await?.cluster);
             record.write(&self.layout.record())?;
         }
         let missing = missing.into_reasons();

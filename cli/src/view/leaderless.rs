@@ -30,7 +30,7 @@ pub async fn explain(
         return error.into();
     }
     let failure = Failure::from(error);
-    let Ok(leadership) = client.who_leads().await else { return failure };
+    let Ok(leadership) = client.admin().who_leads().await else { return failure };
     let members = leadership.members.iter();
     let requests = members.map(|member| node_report::fetch(client, NodeName::metadata(member.node), member.address));
     let leaderless = Leaderless { members: join_all(requests).await, leadership };

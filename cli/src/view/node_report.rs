@@ -24,7 +24,7 @@ pub struct NodeReport {
 
 /// Requests the report of one node, without retries.
 pub async fn fetch(client: &Client, name: NodeName, address: SocketAddr) -> NodeReport {
-    let description = client.describe_node(address, name.role).await.map_err(|error| error.to_string());
+    let description = client.admin().describe_node(address, name.role).await.map_err(|error| error.to_string());
     NodeReport { name, address, description }
 }
 

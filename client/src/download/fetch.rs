@@ -12,7 +12,7 @@ use super::comparison::Comparison;
 use super::locations::{Location, Locations};
 use super::race::{Race, RaceStep};
 use super::replica::{ReadProgress, read_replica};
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, TransferFailure};
 use crate::hedging::ReadPatience;
 use crate::memory::{MemoryBudget, MemoryPermit};
@@ -66,7 +66,7 @@ type Failures = BTreeMap<NodeId, TransferFailure>;
 /// Reads a part of a chunk from any replica. The caller has reserved memory for one read; additional reads reserve
 /// theirs in `budget`.
 pub(super) async fn fetch_part(
-    client: &Inner,
+    client: &ClientContext,
     target: ReadTarget,
     locations: &Locations,
     budget: &MemoryBudget,
@@ -97,7 +97,7 @@ pub(super) async fn fetch_part(
 
 /// Reads from the replicas of a chunk until one delivers the bytes. Returns `None` if all replicas have failed.
 async fn race_once(
-    client: &Inner,
+    client: &ClientContext,
     target: ReadTarget,
     location: &Location,
     budget: &MemoryBudget,
@@ -183,7 +183,7 @@ async fn race_once(
 }
 
 /// Returns how much longer a read may take because even the nearest replica is far away, or the client's link is busy.
-fn delay_of_link(client: &Inner, location: &Location) -> Duration {
+fn delay_of_link(client: &ClientContext, location: &Location) -> Duration {
     let round_trips = location.replicas.iter().filter_map(|(node, readable)| {
         client.peers.round_trip(&Destination {
             address: readable.as_ref()?.address,

@@ -2,7 +2,7 @@
 
 use super::race::Replica;
 use super::replicas::order_replicas;
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::peer_health::PeerRank;
 use dfs_core::checksum::Digest;
@@ -53,7 +53,7 @@ impl Locations {
     /// Asks the metadata leader for the locations of `count` groups of chunks, beginning with the group `first`. The
     /// chunks were uploaded for the version `content`, which is `file` itself unless it has extents.
     pub(super) async fn of(
-        client: &Inner,
+        client: &ClientContext,
         (file, content): (FileId, FileId),
         first: GroupIndex,
         count: u32,

@@ -6,7 +6,7 @@
 use super::locations::Locations;
 use super::segment::{FileSnapshot, Segment, segments};
 use super::{CHUNKS_PER_PAGE, chunk_index};
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::ClientError;
 use dfs_core::checksum::{ChunkHasher, Digest};
 use dfs_core::limit::CHUNKS_PER_GROUP;
@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// Returns how many bytes at the beginning of `copy` are correct, in whole chunks. Implements
 /// [`Client::verified_prefix`](crate::Client::verified_prefix).
 pub(crate) async fn verified_prefix<R: Read + Send + 'static>(
-    client: &Inner,
+    client: &ClientContext,
     file: &FileInfo,
     mut copy: R,
 ) -> Result<u64, ClientError> {

@@ -6,7 +6,7 @@
 use super::fetch::ReadTarget;
 use super::locations::{Location, ReadableNode};
 use super::race::Replica;
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use crate::flow::PIECE_BYTES;
 use crate::hedging::ReadTiming;
@@ -67,7 +67,7 @@ impl ReadProgress {
 
 /// Reads a part of a chunk from one replica and verifies the bytes. Also returns how long the read took.
 pub(super) async fn read_replica(
-    client: &Inner,
+    client: &ClientContext,
     target: ReadTarget,
     location: &Location,
     (node, readable): Replica,

@@ -1,6 +1,6 @@
 //! Splits ranges of a file into parts that were uploaded at once, and holes.
 
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use dfs_core::id::FileId;
 use dfs_core::range::FileSpan;
@@ -26,7 +26,7 @@ impl FileSnapshot {
     }
 
     /// Returns the extents in file order.
-    pub(crate) async fn extents(&self, client: &Inner) -> Result<&[Extent], ClientError> {
+    pub(crate) async fn extents(&self, client: &ClientContext) -> Result<&[Extent], ClientError> {
         let FileInfo { file, size, chunk_size, extents, .. } = self.info;
         let list = || async {
             if extents == 0 {

@@ -2,7 +2,7 @@
 
 use super::chunker::{Chunk, Chunker};
 use super::resume_state::{self, InterruptedUpload, ResumeState};
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::ClientError;
 use crate::source::Source;
 use dfs_core::id::{ChunkIndex, Epoch, GroupIndex};
@@ -78,7 +78,7 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
 /// Requests the checksums of the chunks that an interrupted upload has stored, one page at a time. Each page is
 /// requested before any chunk in the page is sent.
 pub(super) struct StoredChecksums<'a> {
-    client: &'a Inner,
+    client: &'a ClientContext,
     interrupted: InterruptedUpload<'a>,
     groups: u32,
     page: VecDeque<UploadGroup>,
@@ -87,7 +87,11 @@ pub(super) struct StoredChecksums<'a> {
 impl<'a> StoredChecksums<'a> {
     /// Prepares to request the checksums of the first `groups` groups of chunks. A group is up to 16 consecutive
     /// chunks. Sends no request yet.
-    pub(super) fn new(client: &'a Inner, interrupted: InterruptedUpload<'a>, groups: u32) -> StoredChecksums<'a> {
+    pub(super) fn new(
+        client: &'a ClientContext,
+        interrupted: InterruptedUpload<'a>,
+        groups: u32,
+    ) -> StoredChecksums<'a> {
         StoredChecksums { client, interrupted, groups, page: VecDeque::new() }
     }
 

@@ -1,7 +1,7 @@
 //! Makes room for more extents in a file: replaces runs of small extents by single ones with the same bytes.
 
 use super::{UploadRequest, stage};
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::download::{DownloadRequest, FileReader, FileSnapshot};
 use crate::error::{ClientError, Subject};
 use crate::source::ReaderSource;
@@ -14,7 +14,10 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 /// Makes sure that a file can get another extent.
-pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFuture<'a, Result<(), ClientError>> {
+pub(crate) fn make_room<'a>(
+    client: &'a Arc<ClientContext>,
+    name: &'a FileName,
+) -> BoxFuture<'a, Result<(), ClientError>> {
     Box::pin(async move {
         let (mut failures, mut failing) = (0, None);
         loop {
@@ -40,7 +43,7 @@ pub(crate) fn make_room<'a>(client: &'a Arc<Inner>, name: &'a FileName) -> BoxFu
     })
 }
 
-async fn find(client: &Inner, name: &FileName) -> Result<Option<FileInfo>, ClientError> {
+async fn find(client: &ClientContext, name: &FileName) -> Result<Option<FileInfo>, ClientError> {
     let request = StatFile { target: FileTarget::Name(name.clone()) };
     match client.leader.ask(&request, Subject::File(&request.target)).await {
         Err(ClientError::NotFound { .. }) => Ok(None),
@@ -49,7 +52,7 @@ async fn find(client: &Inner, name: &FileName) -> Result<Option<FileInfo>, Clien
 }
 
 /// Replaces a file by a version with the same bytes in fewer extents. Fails if the file changes meanwhile.
-pub(crate) async fn merge(client: &Arc<Inner>, file: Arc<FileSnapshot>) -> Result<FileInfo, ClientError> {
+pub(crate) async fn merge(client: &Arc<ClientContext>, file: Arc<FileSnapshot>) -> Result<FileInfo, ClientError> {
     let info = &file.info;
     let ranges = plan_version(file.extents(client).await?, &[], info.size);
     let spans = ranges.iter().filter(|range| !range.is_hole).map(|range| range.span).collect();

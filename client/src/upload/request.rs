@@ -1,7 +1,7 @@
 //! The options of an upload.
 
-use crate::client::PARALLEL_DEFAULT;
 use crate::progress::Progress;
+use crate::settings::PARALLEL_DEFAULT;
 use dfs_core::name::FileName;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileAttributes, Replace};
@@ -21,7 +21,7 @@ pub struct UploadRequest<'a> {
     pub attributes: FileAttributes,
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
-    /// Number of chunks to send at the same time, at most [`PARALLEL_MAX`](crate::client::PARALLEL_MAX). If the chunks
+    /// Number of chunks to send at the same time, at most [`PARALLEL_MAX`](crate::settings::PARALLEL_MAX). If the chunks
     /// are large, fewer are sent, so that they use at most 64 MiB of memory.
     pub parallel: usize,
     /// Whether to resume an interrupted upload of the same file.

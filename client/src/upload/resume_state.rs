@@ -7,7 +7,7 @@
 //! incomplete groups, from their storage nodes. Chunks that the nodes hold are reported to the leader at once, so that
 //! these chunks count even if the new upload is interrupted too. Only incomplete groups are kept in memory.
 
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, Role, UploadNonce};
@@ -61,7 +61,7 @@ pub(super) struct InterruptedUpload<'a> {
 impl ResumeState {
     /// Asks the cluster which chunks the interrupted upload has stored.
     pub(super) async fn collect(
-        client: &Inner,
+        client: &ClientContext,
         interrupted: &InterruptedUpload<'_>,
         resumed: &ResumedUpload,
     ) -> Result<ResumeState, ClientError> {
@@ -153,7 +153,7 @@ impl ResumeState {
 /// Requests one page of the groups of chunks in an interrupted upload, beginning with `first`. Returns at least one
 /// group and at most `count`.
 pub(super) async fn locate(
-    client: &Inner,
+    client: &ClientContext,
     interrupted: &InterruptedUpload<'_>,
     first: GroupIndex,
     count: u32,
@@ -170,7 +170,7 @@ pub(super) async fn locate(
 
 /// Asks the storage nodes of incomplete groups which chunks of these groups they hold.
 async fn ask_nodes(
-    client: &Inner,
+    client: &ClientContext,
     interrupted: &InterruptedUpload<'_>,
     page: &[UploadGroup],
 ) -> BTreeMap<GroupIndex, Vec<(NodeId, HeldChunkList)>> {
@@ -199,7 +199,7 @@ async fn ask_nodes(
 /// Asks one storage node which chunks it holds. Stops after the first failure; chunks that the node did not list are
 /// sent again.
 async fn ask_node(
-    client: &Inner,
+    client: &ClientContext,
     node: NodeAddress,
     requests: Vec<HeldChunks>,
 ) -> Vec<(NodeId, GroupIndex, HeldChunkList)> {
@@ -223,7 +223,7 @@ async fn ask_node(
 
 /// Reports to the metadata leader which chunks the storage nodes hold.
 async fn report(
-    client: &Inner,
+    client: &ClientContext,
     interrupted: &InterruptedUpload<'_>,
     reports: Vec<(GroupPlacement, GroupReport)>,
 ) -> Result<(), ClientError> {

@@ -8,7 +8,7 @@ use super::plan::ChunkWrite;
 use super::staged::{CommitRequest, StagedUpload};
 use super::transfer;
 use super::{Reaction, UploadRequest};
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::flow::Admission;
 use dfs_core::id::UploadNonce;
@@ -31,7 +31,7 @@ pub(super) fn is_small(request: &UploadRequest<'_>, said: Option<u64>, first: Op
 /// Sends a small file. Returns `None` if the file must be uploaded in the usual way. `patience` is how long the storage
 /// node may be silent.
 pub(super) async fn stage(
-    client: &Inner,
+    client: &ClientContext,
     request: &UploadRequest<'_>,
     chunk: Option<&Chunk>,
     patience: Duration,
@@ -68,7 +68,7 @@ pub(super) async fn stage(
 
 /// Sends the only chunk of a file once. Returns `None` if that fails.
 async fn send(
-    client: &Inner,
+    client: &ClientContext,
     placement: &GroupPlacement,
     chunk: &Chunk,
     patience: Duration,

@@ -1,6 +1,6 @@
 //! An upload between its last chunk and its commit.
 
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::progress::Progress;
 use dfs_core::limit::COMMIT_PAUSE_MS;
@@ -23,7 +23,7 @@ pub(super) enum CommitRequest {
 impl StagedUpload {
     pub(crate) async fn commit(
         self,
-        client: &Inner,
+        client: &ClientContext,
         edit: Option<Edit>,
         progress: &dyn Progress,
     ) -> Result<FileInfo, ClientError> {
@@ -42,7 +42,7 @@ impl StagedUpload {
 
 /// Commits an upload. If chunks have lost copies, waits for repair while it makes progress: a pipe cannot be read again.
 async fn commit_when_safe(
-    client: &Inner,
+    client: &ClientContext,
     name: &FileName,
     mut commit: CommitFile,
     progress: &dyn Progress,

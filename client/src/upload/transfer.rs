@@ -9,7 +9,7 @@
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
-use crate::client::Inner;
+use crate::context::ClientContext;
 use crate::error::TransferFailure;
 use crate::flow::Admission;
 use dfs_core::id::{NodeId, Role};
@@ -27,7 +27,7 @@ const REASON_WAIT: Duration = Duration::from_millis(500);
 
 /// Sends a chunk and waits until a majority of its copies is durable.
 pub(super) async fn write_chunk(
-    client: &Inner,
+    client: &ClientContext,
     send: &ChunkWrite,
     chunk: &Chunk,
     admission: Option<Admission<'_>>,
@@ -56,7 +56,7 @@ pub(super) async fn write_chunk(
 
 /// Sends a chunk, unless the primary or a replica that it needs is silent for `patience`, or nothing moves.
 async fn attempt(
-    client: &Inner,
+    client: &ClientContext,
     send: &ChunkWrite,
     chunk: &Chunk,
     patience: Duration,
@@ -77,7 +77,7 @@ async fn attempt(
     }
 }
 
-async fn deliver(client: &Inner, exchange: Exchange, chunk: &Chunk) -> Result<ChunkWritten, TransferFailure> {
+async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> Result<ChunkWritten, TransferFailure> {
     let (mut to_primary, mut from_primary) = exchange.into_split();
     let is_eager = chunk.sums.length <= EAGER_CHUNK_BYTES_MAX;
     if is_eager {

@@ -3,7 +3,7 @@
 //! A node that does not respond is asked again for a while. After that, its other copies are skipped, so that it does
 //! not delay the checks of other nodes. From time to time, one request finds out whether it responds again.
 
-use crate::client::Inner;
+use crate::context::ClientContext;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::{COPY_CHECKS_PER_CLIENT_MAX, PEER_BACKOFF};
 use dfs_core::wire::NodeAddress;
@@ -40,7 +40,7 @@ impl CheckingNodes {
     /// The node did not respond for [`read_timeout`](crate::ClientSettings::read_timeout), or refused the request.
     pub(super) async fn check(
         &self,
-        client: &Inner,
+        client: &ClientContext,
         address: NodeAddress,
         request: &CheckCopies,
         bytes: u32,
@@ -80,7 +80,7 @@ impl CheckingNodes {
 }
 
 async fn ask(
-    client: &Inner,
+    client: &ClientContext,
     address: NodeAddress,
     request: &CheckCopies,
     bytes: u32,

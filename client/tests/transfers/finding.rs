@@ -40,7 +40,7 @@ async fn a_client_seeded_only_with_a_follower_reaches_the_leader() {
     let follower = cluster.metadata.addresses()[2];
     let client = cluster.client_with(vec![follower], ClientSettings::default());
     upload(&client, "file", 10).await.unwrap();
-    assert_eq!(client.who_leads().await.unwrap().leader.unwrap().node, NodeId(1));
+    assert_eq!(client.admin().who_leads().await.unwrap().leader.unwrap().node, NodeId(1));
 }
 
 #[tokio::test]
@@ -82,10 +82,10 @@ async fn a_cluster_whose_addresses_have_all_changed_is_found_through_its_host_na
     let host: HostAddress = "metadata.example.com:7000".parse().unwrap();
     let settings = ClientSettings { connect_timeout: Duration::from_secs(1), ..ClientSettings::default() };
     let client = cluster.client_in(&world, [host], settings);
-    let error = client.stat(named("file")).await.unwrap_err().to_string();
+    let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
     assert_eq!(error, "cannot connect to metadata.example.com:7000: the host name cannot be resolved");
     *address.lock() = Some(cluster.dead_address().await);
-    let error = client.stat(named("file")).await.unwrap_err().to_string();
+    let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
     assert_eq!(error, "no response from metadata.example.com:7000");
     *address.lock() = Some(cluster.metadata.addresses()[1]);
     upload(&client, "file", 10).await.unwrap();
@@ -125,10 +125,10 @@ async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_cle
     let settings = ClientSettings { operation_timeout: second, connect_timeout: second, ..ClientSettings::default() };
     let client = cluster.client_with(cluster.metadata.addresses(), settings.clone());
     cluster.metadata.elect(None);
-    let error = client.stat(named("file")).await.unwrap_err();
+    let error = client.tree().stat(named("file")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
     let nobody = cluster.dead_address().await;
-    let error = cluster.client_with(vec![nobody], settings).stat(named("file")).await.unwrap_err();
+    let error = cluster.client_with(vec![nobody], settings).tree().stat(named("file")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains(&nobody.to_string()), "{error}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
@@ -163,9 +163,9 @@ async fn a_listing_goes_through_all_pages_in_order() {
         }
         names
     };
-    assert_eq!(names(client.list("")).await, ["a", "b/1", "b/2", "b/3", "c"]);
-    assert_eq!(names(client.list("b")).await, ["b/1", "b/2", "b/3"]);
-    assert!(names(client.list("x")).await.is_empty());
+    assert_eq!(names(client.tree().list("")).await, ["a", "b/1", "b/2", "b/3", "c"]);
+    assert_eq!(names(client.tree().list("b")).await, ["b/1", "b/2", "b/3"]);
+    assert!(names(client.tree().list("x")).await.is_empty());
 }
 
 #[tokio::test]
@@ -173,16 +173,16 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = upload(&client, "file", 100).await.unwrap();
-    assert_eq!(client.stat(FileTarget::Id(info.file)).await.unwrap(), info);
-    assert_eq!(client.delete(named("file")).await.unwrap(), info);
-    for error in [client.stat(named("file")).await.map(|_| ()), download(&client, "file").await.map(|_| ())] {
+    assert_eq!(client.tree().stat(FileTarget::Id(info.file)).await.unwrap(), info);
+    assert_eq!(client.tree().delete(named("file")).await.unwrap(), info);
+    for error in [client.tree().stat(named("file")).await.map(|_| ()), download(&client, "file").await.map(|_| ())] {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
         assert!(error.to_string().contains("no such file: file"), "{error}");
     }
-    let error = client.locate_page(info.file, info.file, dfs_core::id::GroupIndex(0)).await.unwrap_err();
+    let error = client.tree().locate_page(info.file, info.file, dfs_core::id::GroupIndex(0)).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
-    let error = client.status().await.unwrap_err();
+    let error = client.admin().status().await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(Refusal::UnknownMethod)), "{error}");
 }
 
@@ -198,16 +198,17 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     let entries = cluster.metadata.entries();
     cluster.metadata.lose_answers(3);
     let mut failures = Vec::new();
-    let removal = client.delete_all("b/", |entry, error| failures.push(format!("{}: {error}", entry.text()))).await;
+    let removal =
+        client.tree().delete_all("b/", |entry, error| failures.push(format!("{}: {error}", entry.text()))).await;
     assert_eq!(failures, [""; 0]);
     assert!(removal.stopped.is_none());
     assert_eq!((removal.files, removal.gone, removal.failed), (count as u64, 0, 0));
     assert_eq!(cluster.metadata.entries(), entries + 3, "one for many files");
-    assert_eq!(client.list("").next().await.unwrap().unwrap(), other);
+    assert_eq!(client.tree().list("").next().await.unwrap().unwrap(), other);
 
     // The fake cluster does not remember replies: a repeated deletion finds no file.
     cluster.metadata.lose_answers(1);
-    assert_eq!(client.delete_listed("a", vec![other.file]).await.unwrap(), []);
+    assert_eq!(client.tree().delete_listed("a", vec![other.file]).await.unwrap(), []);
     assert_eq!(cluster.metadata.entries(), entries + 5);
 }
 
@@ -225,7 +226,7 @@ async fn deleting_many_files_stops_when_the_cluster_does_not_answer() {
     let metadata = cluster.metadata.clone();
     let mut failures = 0;
     let begun = Instant::now();
-    let removal = client.delete_all("b/", |_, _| failures += 1);
+    let removal = client.tree().delete_all("b/", |_, _| failures += 1);
     let ending = async {
         while metadata.entries() == uploaded {
             tokio::task::yield_now().await;

@@ -80,7 +80,7 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_room() {
     upload(&client, "file", LENGTH).await.unwrap();
     cluster.set_fault(NodeId(3), Fault::Hangs);
     let request = DownloadRequest { parallel: 1, ..DownloadRequest::default() };
-    let file = client.stat(named("file")).await.unwrap();
+    let file = client.tree().stat(named("file")).await.unwrap();
     let mut reader = client.download(&file, &request).unwrap();
     let mut bytes = reader.next().await.unwrap().unwrap().to_vec();
     // There is memory for three chunks, and the test still holds the first. The node that hangs does not count its

@@ -62,7 +62,7 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_version_that_is_go
     let info = put(&client).await;
     let copy = Failing(Cursor::new(content(LENGTH).to_vec()));
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
-    client.delete(named("file")).await.unwrap();
+    client.tree().delete(named("file")).await.unwrap();
     let error = client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 }

@@ -22,7 +22,7 @@ async fn put(client: &Client) {
 
 async fn get(client: &Client, range: &str) -> Result<Vec<u8>, ClientError> {
     let request = DownloadRequest { range: Some(range.parse().unwrap()), ..DownloadRequest::default() };
-    let file = client.stat(named("file")).await?;
+    let file = client.tree().stat(named("file")).await?;
     client.download(&file, &request)?.read_all().await
 }
 
@@ -127,7 +127,7 @@ async fn an_early_start_delivers_the_first_block_before_others_are_read() {
     for first in [0, CHUNK - 1, CHUNK + 7, LENGTH - 2] {
         let range = Some(format!("{first}-").parse().unwrap());
         let request = DownloadRequest { range, starts_early: true, ..DownloadRequest::default() };
-        let mut reader = client.download(&client.stat(named("file")).await.unwrap(), &request).unwrap();
+        let mut reader = client.download(&client.tree().stat(named("file")).await.unwrap(), &request).unwrap();
         let end = (first + 1).next_multiple_of(BLOCK).min(LENGTH);
         assert!(reader.next().await.unwrap().unwrap() == whole[first..end], "{first}");
         if first == 0 {

@@ -302,7 +302,7 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
 }
 
 async fn writers_do_not_mix(store: &ChunkStore) {
-    let scope = Scope::current().unwrap_or_else(|| store.shared.scope.clone());
+    let scope = Scope::current().unwrap_or_else(|| store.stored.scope.clone());
     let tasks: Vec<_> = (40..56)
         .map(|number| {
             let store = store.clone();

@@ -6,17 +6,42 @@
 
 use super::StoreError;
 use super::index::{IndexedRecord, Location};
+use super::piece::Piece;
 use super::record::Header;
-use super::shared::SharedStore;
+use super::records::StoredRecords;
+use super::segment::Segment;
 use super::write_claims::WriteClaim;
-use super::writer::{Piece, Region};
+use crate::batcher::{BatchWaits, Batcher};
 use crate::disk::buffer::DIRECT_BYTES_MIN;
+use crate::disk::is_unreadable;
 use dfs_core::checksum::Digest;
+use dfs_transport::gauge::Gauge;
+use dfs_transport::world::Lane;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use tokio::sync::oneshot;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Semaphore, oneshot};
+
+/// Maximum number of write jobs that wait for the disk. This limits memory: each job contains a few hundred KiB of
+/// payload.
+const WRITE_JOBS_MAX: usize = 64;
+
+/// The two *lanes* of a chunk store, threads that run jobs one after the other, and the work that waits for them.
+pub struct WriteLanes {
+    pub stored: Arc<StoredRecords>,
+    /// Writes payload into segments.
+    pub writes: Lane,
+    pub write_permits: Arc<Semaphore>,
+    /// Makes payload durable, and changes the index.
+    pub flushes: Lane,
+    /// Complete records that wait for the next flush.
+    pub sealed: Batcher<Sealed>,
+    /// The sequence number of the next record, which its header and trailer both contain. Starts at a random number.
+    pub next_sequence: AtomicU64,
+    /// The jobs that begin a write, and have not ended.
+    pub beginnings: Gauge,
+}
 
 /// A record that is written except for its last piece, and not durable yet.
 pub struct Sealed {
@@ -38,12 +63,38 @@ impl Sealed {
     }
 }
 
-impl SharedStore {
+impl WriteLanes {
+    pub fn new(stored: Arc<StoredRecords>, first_sequence: u64) -> WriteLanes {
+        WriteLanes {
+            writes: stored.scope.lane("chunk-writes"),
+            write_permits: Arc::new(Semaphore::new(WRITE_JOBS_MAX)),
+            flushes: stored.scope.lane("chunk-flushes"),
+            sealed: Batcher::new(&stored.scope, BatchWaits::BACK_TO_BACK),
+            next_sequence: AtomicU64::new(first_sequence),
+            beginnings: Gauge::default(),
+            stored,
+        }
+    }
+
+    /// Writes pieces of records one after the other, starting at `offset`. Blocks the thread.
+    pub fn write(&self, segment: &Segment, offset: u64, pieces: &[IoSlice<'_>]) -> Result<(), StoreError> {
+        if self.stored.health.writes_closed.load(Ordering::Acquire) {
+            return Err(StoreError::Stopping);
+        }
+        segment.file.write_at(offset, pieces).map_err(|error| {
+            if is_unreadable(&error) {
+                return self.stored.health.fail(&error, "write a chunk");
+            }
+            tracing::warn!(%error, segment = segment.number, "a chunk could not be written");
+            StoreError::of_write(&error)
+        })
+    }
+
     /// Queues a record for the next flush.
     pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
-        let shared = self.clone();
+        let lanes = self.clone();
         self.sealed.add(sealed, async move |batch| {
-            let outcomes = shared.flushes.clone().run(move || shared.write_and_flush(batch)).await;
+            let outcomes = lanes.flushes.clone().run(move || lanes.write_and_flush(batch)).await;
             outcomes.into_iter().flatten().for_each(|(sealed, outcome)| sealed.complete(outcome));
         });
     }
@@ -67,10 +118,10 @@ impl SharedStore {
     }
 
     fn flush(&self, batch: &[Sealed]) -> Result<(), StoreError> {
-        let synced = if self.is_failed() {
+        let synced = if self.stored.health.is_failed() {
             Err(StoreError::Failed)
         } else {
-            self.sync(batch).map_err(|error| self.fail(&error, "make chunks durable"))
+            self.sync(batch).map_err(|error| self.stored.health.fail(&error, "make chunks durable"))
         };
         if synced.is_err() {
             batch.iter().for_each(Sealed::disown);
@@ -79,26 +130,27 @@ impl SharedStore {
         let replaced =
             |sealed: &Sealed| sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location });
         let replaced: Vec<IndexedRecord> = batch.iter().filter_map(replaced).collect();
-        let mut totals = *self.totals.lock();
+        let mut totals = *self.stored.totals.lock();
         replaced.iter().for_each(|damaged| totals.subtract(&damaged.location.layout));
         batch.iter().for_each(|sealed| totals.add(sealed.header.position, &sealed.header.layout));
-        self.index
+        self.stored
+            .index
             .commit(batch.iter().map(|sealed| (sealed.header.key, sealed.location())), &replaced, &totals)
-            .map_err(|error| self.fail(&error, "enter chunks into the index"))?;
-        *self.totals.lock() = totals;
+            .map_err(|error| self.stored.health.fail(&error, "enter chunks into the index"))?;
+        *self.stored.totals.lock() = totals;
         for sealed in batch {
-            self.damaged.remove(&sealed.header.key);
+            self.stored.damaged.remove(&sealed.header.key);
         }
         let bytes = batch.iter().map(|sealed| sealed.header.layout.record_length).sum();
-        self.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
-        if replaced.is_empty() { Ok(()) } else { self.close_holes(replaced) }
+        self.stored.unsaved_bytes.fetch_add(bytes, Ordering::AcqRel);
+        if replaced.is_empty() { Ok(()) } else { self.stored.close_holes(replaced) }
     }
 
     fn sync(&self, batch: &[Sealed]) -> io::Result<()> {
         let segments: BTreeMap<u32, _> =
             batch.iter().map(|sealed| (sealed.region.segment.number, &sealed.region.segment)).collect();
         segments.values().try_for_each(|segment| segment.file.sync_data())?;
-        self.segments.sync_names(segments.values().copied())
+        self.stored.segments.sync_names(segments.values().copied())
     }
 }
 
@@ -123,5 +175,50 @@ impl Sealed {
     /// page cache, where the next process would find it and consider it durable.
     fn disown(&self) {
         let _ = self.region.segment.invalidate(&self.header);
+    }
+}
+
+/// The region of a segment that is reserved for a record. If the record is abandoned, frees the space of the region.
+pub struct Region {
+    lanes: Arc<WriteLanes>,
+    pub segment: Arc<Segment>,
+    /// Offset of the region in the segment file, in bytes.
+    offset: u64,
+    /// Length of the region in bytes.
+    length: u64,
+    is_abandoned: bool,
+}
+
+impl Region {
+    /// Returns the region of the record that has this header.
+    pub fn new(lanes: Arc<WriteLanes>, segment: Arc<Segment>, header: &Header) -> Region {
+        let (offset, length) = (header.position.offset, header.layout.record_length);
+        Region { lanes, segment, offset, length, is_abandoned: true }
+    }
+
+    /// Keeps the region, because it contains a complete record.
+    pub fn keep(&mut self) {
+        self.is_abandoned = false;
+    }
+}
+
+impl Drop for Region {
+    fn drop(&mut self) {
+        if !self.is_abandoned {
+            return;
+        }
+        // The next checkpoint lets a restart skip the region, like a region with a record.
+        self.lanes.stored.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
+        let (lanes, segment) = (self.lanes.clone(), self.segment.clone());
+        let range = self.offset..self.offset + self.length;
+        // The writes lane may still have writes of the record. The flushes lane can wait for the disk: file systems
+        // write what is cached of a range before they free it.
+        self.lanes.writes.post(
+            || (),
+            move |()| {
+                let freeing = lanes.stored.clone();
+                lanes.flushes.post(move || freeing.free_region(&segment, range), drop);
+            },
+        );
     }
 }

@@ -5,8 +5,7 @@
 //!
 //! Time is counted in checks, so a pause of the process counts as one check, however long it is.
 
-use super::StoreError;
-use super::shared::SharedStore;
+use super::flush::WriteLanes;
 use dfs_core::limit::DISK_HANGS_AFTER_MS;
 use dfs_transport::gauge::Gauge;
 use std::sync::Weak;
@@ -32,14 +31,14 @@ impl WatchedJobs {
     }
 }
 
-/// Background task of a chunk store: keeps [`SharedStore::hangs`] up to date.
-pub async fn watch(shared: Weak<SharedStore>) {
-    let Some(jobs) = shared.upgrade().map(|shared| {
+/// Background task of a chunk store: keeps [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
+pub async fn watch(lanes: Weak<WriteLanes>) {
+    let Some(jobs) = lanes.upgrade().map(|lanes| {
         [
-            shared.writes.unfinished(),
-            shared.flushes.unfinished(),
-            shared.beginnings.clone(),
-            shared.space_checks.clone(),
+            lanes.writes.unfinished(),
+            lanes.flushes.unfinished(),
+            lanes.beginnings.clone(),
+            lanes.stored.allocator.space_checks.clone(),
         ]
     }) else {
         return;
@@ -47,33 +46,17 @@ pub async fn watch(shared: Weak<SharedStore>) {
     let mut jobs = jobs.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        let Some(shared) = shared.upgrade() else { return };
+        let Some(lanes) = lanes.upgrade() else { return };
         let hangs = jobs.iter_mut().map(WatchedJobs::check).filter(|hangs| *hangs).count() > 0;
-        if hangs == shared.is_hanging() {
+        if hangs == lanes.stored.health.is_hanging() {
             continue;
         }
-        shared.hangs.send_replace(hangs);
+        lanes.stored.health.hangs.send_replace(hangs);
         if hangs {
             let seconds = DISK_HANGS_AFTER_MS / 1000;
             tracing::error!("the disk has not responded for {seconds} s; this node refuses new chunks until it does");
         } else {
             tracing::info!("the disk responds again");
-        }
-    }
-}
-
-impl SharedStore {
-    pub fn is_hanging(&self) -> bool {
-        *self.hangs.borrow()
-    }
-
-    /// Waits for work of the disk. Returns [`StoreError::Hangs`] as soon as the disk hangs.
-    pub async fn unless_hanging<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreError> {
-        let mut hangs = self.hangs.subscribe();
-        tokio::select! {
-            biased;
-            done = work => Ok(done),
-            _ = hangs.wait_for(|hangs| *hangs) => Err(StoreError::Hangs),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! What background tasks need: the deletion of chunks, and access to all chunks one after the other.
 
+use super::allocator::Allocator;
 use super::deletion::{BlobDeletion, DeletedRecords, RECORDS_AT_ONCE};
 use super::index::{ChunkIndex, IndexedRecord, Location};
 use super::record::RecordKey;
-use super::shared::SharedStore;
+use super::records::StoredRecords;
 use super::{ChunkStore, StoreError, scope_blocking};
 use crate::key_value::KeyValueError;
 use dfs_core::checksum::Digest;
@@ -45,29 +46,29 @@ pub struct CheckCounts {
 impl ChunkStore {
     /// Counts a chunk that was read completely and is intact.
     pub fn count_check(&self) {
-        self.shared.intact.fetch_add(1, Ordering::Relaxed);
+        self.stored.reads.intact.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records that the disk has returned the right bytes of a chunk. Returns true if the chunk counted as damaged until now.
     #[must_use]
     pub fn found_intact(&self, key: &RecordKey) -> bool {
-        self.shared.damaged.remove(key)
+        self.stored.damaged.remove(key)
     }
 
     /// Returns true if the store may lack chunks that it had when it last ran: a segment file is missing or too short, or the
     /// index was rebuilt.
     #[must_use]
     pub fn may_have_lost_chunks(&self) -> bool {
-        self.shared.may_have_lost
+        self.may_have_lost
     }
 
     /// Returns what reads of the disk have found since the process started.
     #[must_use]
     pub fn checks(&self) -> CheckCounts {
         CheckCounts {
-            intact: self.shared.intact.load(Ordering::Relaxed),
-            damaged: self.shared.found_damaged.load(Ordering::Relaxed),
-            read_errors: self.shared.read_errors.load(Ordering::Relaxed),
+            intact: self.stored.reads.intact.load(Ordering::Relaxed),
+            damaged: self.stored.reads.damaged.load(Ordering::Relaxed),
+            read_errors: self.stored.reads.errors.load(Ordering::Relaxed),
         }
     }
 
@@ -78,13 +79,13 @@ impl ChunkStore {
     /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written; some others may then be deleted.
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn delete(&self, blobs: Vec<BlobId>) -> Result<(u64, u64), StoreError> {
-        self.shared.check()?;
+        self.stored.health.check()?;
         let (mut deletion, mut deleted) = (BlobDeletion::new(blobs), (0, 0));
         while !deletion.is_done() {
             let began = Instant::now();
-            let shared = self.shared.clone();
-            let find = move || deletion.next(&shared).map(|records| (deletion, records));
-            let (rest, records) = scope_blocking(&self.shared.scope, find).await?;
+            let stored = self.stored.clone();
+            let find = move || deletion.next(&stored).map(|records| (deletion, records));
+            let (rest, records) = scope_blocking(&self.stored.scope, find).await?;
             let (chunks, bytes) = self.delete_claimed(records).await?;
             deletion = rest;
             deleted = (deleted.0 + chunks, deleted.1 + bytes);
@@ -99,7 +100,7 @@ impl ChunkStore {
     /// # Errors
     /// As for [`ChunkStore::delete`].
     pub async fn delete_records(&self, keys: Vec<RecordKey>) -> Result<(u64, u64), StoreError> {
-        self.shared.check()?;
+        self.stored.health.check()?;
         let mut deleted = (0, 0);
         for keys in keys.chunks(RECORDS_AT_ONCE) {
             let records = self.claim(keys.to_vec()).await?;
@@ -115,9 +116,9 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn claim(&self, keys: Vec<RecordKey>) -> Result<DeletedRecords, StoreError> {
-        self.shared.check()?;
-        let shared = self.shared.clone();
-        scope_blocking(&self.shared.scope, move || DeletedRecords::find(&shared, &keys)).await
+        self.stored.health.check()?;
+        let stored = self.stored.clone();
+        scope_blocking(&self.stored.scope, move || DeletedRecords::find(&stored, &keys)).await
     }
 
     /// Deletes these chunks, and frees their disk space. Returns their number, and their size in bytes.
@@ -125,8 +126,8 @@ impl ChunkStore {
     /// # Errors
     /// As for [`ChunkStore::delete`].
     pub async fn delete_claimed(&self, records: DeletedRecords) -> Result<(u64, u64), StoreError> {
-        let shared = self.shared.clone();
-        self.shared.flushes.run(move || shared.delete(&records)).await.map_err(|_| StoreError::Stopping)?
+        let stored = self.stored.clone();
+        self.lanes.flushes.run(move || records.delete(&stored)).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Returns up to `limit` stored chunks, ordered by key, beginning after the key `after`.
@@ -134,14 +135,14 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<StoredChunk>, StoreError> {
-        let chunk = |shared: &SharedStore, record: &IndexedRecord| StoredChunk {
+        let chunk = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
             key: record.key,
             checksum: record.location.checksum,
             bytes: record.location.layout.record_length,
-            is_lost: shared.damaged.short_segments.has_lost(&record.location),
+            is_lost: stored.damaged.short_segments.has_lost(&record.location),
         };
-        self.look_up(move |shared| {
-            Ok(shared.index.list(after, limit)?.iter().map(|record| chunk(shared, record)).collect())
+        self.look_up(move |stored| {
+            Ok(stored.index.list(after, limit)?.iter().map(|record| chunk(stored, record)).collect())
         })
         .await
     }
@@ -151,10 +152,10 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn absent(&self, keys: Vec<RecordKey>) -> Result<Vec<RecordKey>, StoreError> {
-        self.look_up(move |shared| {
+        self.look_up(move |stored| {
             let mut absent = Vec::new();
             for key in keys {
-                absent.extend(shared.index.get(&key)?.is_none().then_some(key));
+                absent.extend(stored.index.get(&key)?.is_none().then_some(key));
             }
             Ok(absent)
         })
@@ -166,7 +167,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn last(&self) -> Result<Option<RecordKey>, StoreError> {
-        self.look_up(|shared| shared.index.last()).await
+        self.look_up(|stored| stored.index.last()).await
     }
 
     /// Removes a chunk from the cache of the operating system, so that the next read comes from the disk.
@@ -174,9 +175,9 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn drop_cached(&self, key: RecordKey) -> Result<(), StoreError> {
-        self.look_up(move |shared| {
-            if let Some(Location { position, layout, .. }) = shared.index.get(&key)?
-                && let Ok(segment) = shared.segments.get(position.segment)
+        self.look_up(move |stored| {
+            if let Some(Location { position, layout, .. }) = stored.index.get(&key)?
+                && let Ok(segment) = stored.segments.get(position.segment)
             {
                 segment.file.drop_cached(position.offset, layout.record_length);
             }
@@ -190,9 +191,9 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn give_up(&self, key: RecordKey) -> Result<(), StoreError> {
-        self.look_up(move |shared| {
-            if let Some(location) = shared.index.get(&key)? {
-                shared.add_damaged(key, &location);
+        self.look_up(move |stored| {
+            if let Some(location) = stored.index.get(&key)? {
+                stored.add_damaged(key, &location);
             }
             Ok(())
         })
@@ -204,7 +205,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn scrubbed(&self) -> Result<Option<RecordKey>, StoreError> {
-        self.look_up(|shared| shared.index.scrubbed()).await
+        self.look_up(|stored| stored.index.scrubbed()).await
     }
 
     /// Saves the last chunk that scrubbing has read. After a restart, it continues there.
@@ -212,7 +213,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_scrubbed(&self, last: Option<RecordKey>) -> Result<(), StoreError> {
-        self.save(SharedStore::make_room_for_index, move |index| index.save_scrubbed(last)).await
+        self.save(Allocator::make_room_for_index, move |index| index.save_scrubbed(last)).await
     }
 
     /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
@@ -220,7 +221,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn log_position(&self) -> Result<Option<SignedPosition>, StoreError> {
-        self.look_up(|shared| shared.index.log_position()).await
+        self.look_up(|stored| stored.index.log_position()).await
     }
 
     /// Durably saves the position that [`ChunkStore::log_position`] returns.
@@ -228,33 +229,33 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
     pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
-        self.save(SharedStore::make_room_for_index, move |index| index.save_log_position(position)).await
+        self.save(Allocator::make_room_for_index, move |index| index.save_log_position(position)).await
     }
 
     /// Reads the index.
     async fn look_up<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&SharedStore) -> Result<T, KeyValueError> + Send + 'static,
+        read: impl FnOnce(&StoredRecords) -> Result<T, KeyValueError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.shared.check()?;
-        let shared = self.shared.clone();
-        let read = move || read(&shared).map_err(|error| shared.fail(&error, "read the index"));
-        scope_blocking(&self.shared.scope, read).await
+        self.stored.health.check()?;
+        let stored = self.stored.clone();
+        let read = move || read(&stored).map_err(|error| stored.health.fail(&error, "read the index"));
+        scope_blocking(&self.stored.scope, read).await
     }
 
     /// Makes a small change of the index, unless the disk has no room for it.
     async fn save(
         &self,
-        make_room: fn(&SharedStore) -> Result<(), StoreError>,
+        make_room: fn(&Allocator) -> Result<(), StoreError>,
         change: impl FnOnce(&ChunkIndex) -> Result<(), KeyValueError> + Send + 'static,
     ) -> Result<(), StoreError> {
-        self.shared.check()?;
-        let shared = self.shared.clone();
+        self.stored.health.check()?;
+        let stored = self.stored.clone();
         let save = move || {
-            make_room(&shared)?;
-            change(&shared.index).map_err(|error| shared.fail(&error, "save the index"))
+            make_room(&stored.allocator)?;
+            change(&stored.index).map_err(|error| stored.health.fail(&error, "save the index"))
         };
-        self.shared.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
+        self.lanes.flushes.run(save).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Returns the number in the metadata's list before which this store has deleted all freed content. It can be lower
@@ -263,7 +264,7 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn freed(&self) -> Result<u64, StoreError> {
-        self.look_up(|shared| shared.index.freed()).await
+        self.look_up(|stored| stored.index.freed()).await
     }
 
     /// Saves the number that [`ChunkStore::freed`] returns.
@@ -271,6 +272,6 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn save_freed(&self, before: u64) -> Result<(), StoreError> {
-        self.save(SharedStore::make_room_for_deletion, move |index| index.save_freed(before)).await
+        self.save(Allocator::make_room_for_deletion, move |index| index.save_freed(before)).await
     }
 }

@@ -5,8 +5,8 @@
 use super::StoreError;
 use super::index::Location;
 use super::record::{Position, RecordKey, Trailer};
+use super::records::StoredRecords;
 use super::segment::Segment;
-use super::shared::SharedStore;
 use crate::disk::buffer::DiskBuffer;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, crc32c};
@@ -20,7 +20,7 @@ const SMALL_BYTES_MAX: u32 = BLOCK_BYTES;
 
 /// Reads one chunk from the chunk store.
 pub struct ChunkReader {
-    shared: Arc<SharedStore>,
+    stored: Arc<StoredRecords>,
     record: Arc<Record>,
 }
 
@@ -35,19 +35,19 @@ struct Record {
 
 impl ChunkReader {
     /// Opens the record with this key and reads its trailer. Blocks the thread.
-    pub(super) fn open(shared: Arc<SharedStore>, key: RecordKey) -> Result<ChunkReader, StoreError> {
+    pub(super) fn open(stored: Arc<StoredRecords>, key: RecordKey) -> Result<ChunkReader, StoreError> {
         let find = || {
-            let found = shared.index.get(&key).map_err(|error| shared.fail(&error, "read the index"))?;
+            let found = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
             found.ok_or(StoreError::Missing)
         };
         let mut location = find()?;
         let record = loop {
-            match Record::open(&shared, key, location) {
+            match Record::open(&stored, key, location) {
                 Ok(record) => break record,
                 Err(error) => {
                     let present = find()?;
                     if present == location {
-                        shared.remember_if_damaged(error, key, &location);
+                        stored.remember_if_damaged(error, key, &location);
                         return Err(error);
                     }
                     // The record was moved meanwhile.
@@ -55,24 +55,24 @@ impl ChunkReader {
                 }
             }
         };
-        Ok(ChunkReader::new(shared, record))
+        Ok(ChunkReader::new(stored, record))
     }
 
     /// Opens the record with this key if it is small, in memory and intact. Does not wait for the disk.
-    pub(super) fn open_cached(shared: &Arc<SharedStore>, key: RecordKey) -> Option<ChunkReader> {
-        if shared.closed.load(Ordering::Acquire) {
+    pub(super) fn open_cached(stored: &Arc<StoredRecords>, key: RecordKey) -> Option<ChunkReader> {
+        if stored.health.closed.load(Ordering::Acquire) {
             return None;
         }
-        let location = shared.index.get_cached(&key)?.filter(|found| found.layout.payload_length <= SMALL_BYTES_MAX)?;
-        let segment = shared.segments.get_open(location.position.segment)?;
+        let location = stored.index.get_cached(&key)?.filter(|found| found.layout.payload_length <= SMALL_BYTES_MAX)?;
+        let segment = stored.segments.get_open(location.position.segment)?;
         let (offset, mut bytes) = Record::first_read(&location);
         segment.file.read_cached(offset, &mut bytes).then_some(())?;
-        Some(ChunkReader::new(shared.clone(), Record::decode(key, segment, location, bytes).ok()?))
+        Some(ChunkReader::new(stored.clone(), Record::decode(key, segment, location, bytes).ok()?))
     }
 
-    fn new(shared: Arc<SharedStore>, record: Record) -> ChunkReader {
-        shared.reads.fetch_add(1, Ordering::Relaxed);
-        ChunkReader { shared, record: Arc::new(record) }
+    fn new(stored: Arc<StoredRecords>, record: Record) -> ChunkReader {
+        stored.reads.open.fetch_add(1, Ordering::Relaxed);
+        ChunkReader { stored, record: Arc::new(record) }
     }
 
     /// Returns the checksums that are stored with the chunk.
@@ -98,36 +98,36 @@ impl ChunkReader {
         if let Some(whole) = &self.record.whole {
             return Ok(whole.clone());
         }
-        let (record, shared) = (self.record.clone(), self.shared.clone());
+        let (record, stored) = (self.record.clone(), self.stored.clone());
         let read = move || {
             let mut buffer = DiskBuffer::new(bytes);
-            let filled = record.read(&shared, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
-            filled.inspect_err(|error| shared.remember_if_damaged(*error, record.key, &record.location))
+            let filled = record.read(&stored, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
+            filled.inspect_err(|error| stored.remember_if_damaged(*error, record.key, &record.location))
         };
-        self.shared.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
+        self.stored.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Marks the stored chunk as damaged, so that it is reported and can be replaced. Call this if the content does not
     /// match [`sums`](Self::sums), although every CRC is right.
     pub async fn found_damaged(&self) {
-        let (record, shared) = (self.record.clone(), self.shared.clone());
-        let remember = move || shared.remember_if_damaged(StoreError::Damaged, record.key, &record.location);
+        let (record, stored) = (self.record.clone(), self.stored.clone());
+        let remember = move || stored.remember_if_damaged(StoreError::Damaged, record.key, &record.location);
         // A store that is stopping does not report damaged records.
-        let _ = self.shared.scope.blocking(remember).await;
+        let _ = self.stored.scope.blocking(remember).await;
     }
 }
 
 impl Drop for ChunkReader {
     fn drop(&mut self) {
-        self.shared.reads.fetch_sub(1, Ordering::Relaxed);
+        self.stored.reads.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Logs, counts and converts an IO error of a read. A missing segment file means [`StoreError::Damaged`], because its
 /// records are lost. All other errors mean [`StoreError::Unreadable`], because the data may be intact.
-fn unreadable(shared: &SharedStore, key: &RecordKey, position: Position, error: &io::Error) -> StoreError {
+fn unreadable(stored: &StoredRecords, key: &RecordKey, position: Position, error: &io::Error) -> StoreError {
     tracing::error!(%key, ?position, %error, "a chunk cannot be read");
-    shared.read_errors.fetch_add(1, Ordering::Relaxed);
+    stored.reads.errors.fetch_add(1, Ordering::Relaxed);
     match error.kind() {
         io::ErrorKind::NotFound => StoreError::Damaged,
         kind => StoreError::Unreadable(kind),
@@ -136,21 +136,21 @@ fn unreadable(shared: &SharedStore, key: &RecordKey, position: Position, error: 
 
 impl Record {
     /// Reads the trailer of a record, and also the payload if the chunk is small.
-    fn open(shared: &SharedStore, key: RecordKey, location: Location) -> Result<Record, StoreError> {
+    fn open(stored: &StoredRecords, key: RecordKey, location: Location) -> Result<Record, StoreError> {
         let damaged = |why: &str| {
-            if shared.is_deleted(&key) {
+            if stored.is_deleted(&key) {
                 return StoreError::Missing;
             }
             tracing::error!(%key, ?location.position, why, "a chunk is damaged");
             StoreError::Damaged
         };
-        let segment = shared.segments.get(location.position.segment);
-        let segment = segment.map_err(|error| unreadable(shared, &key, location.position, &error))?;
+        let segment = stored.segments.get(location.position.segment);
+        let segment = segment.map_err(|error| unreadable(stored, &key, location.position, &error))?;
         let (offset, mut bytes) = Record::first_read(&location);
         match segment.file.read_at(offset, &mut bytes) {
             Ok(length) if length == bytes.len() => Record::decode(key, segment, location, bytes).map_err(damaged),
             Ok(_) => Err(damaged("its segment is too short")),
-            Err(error) => Err(unreadable(shared, &key, location.position, &error)),
+            Err(error) => Err(unreadable(stored, &key, location.position, &error)),
         }
     }
 
@@ -181,9 +181,9 @@ impl Record {
     }
 
     /// Fills `buffer` with payload from offset `from`, the start of a block, and checks the CRC of each block.
-    fn read(&self, shared: &SharedStore, from: u32, buffer: &mut [u8]) -> Result<(), StoreError> {
+    fn read(&self, stored: &StoredRecords, from: u32, buffer: &mut [u8]) -> Result<(), StoreError> {
         let damaged = |why: &str| {
-            if shared.is_deleted(&self.key) {
+            if stored.is_deleted(&self.key) {
                 return StoreError::Missing;
             }
             tracing::error!(key = %self.key, position = ?self.location.position, from, why, "a chunk is damaged");
@@ -193,7 +193,7 @@ impl Record {
         match self.segment.file.read_at(at, buffer) {
             Ok(length) if length == buffer.len() => {}
             Ok(_) => return Err(damaged("its segment is too short")),
-            Err(error) => return Err(unreadable(shared, &self.key, self.location.position, &error)),
+            Err(error) => return Err(unreadable(stored, &self.key, self.location.position, &error)),
         }
         let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
         let good = buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc);

@@ -20,7 +20,7 @@
 
 use super::StoreError;
 use super::damaged::DamagedRecords;
-use super::deletion::close_holes;
+use super::holes::close_holes;
 use super::identity::{self, Identity};
 use super::index::{ChunkIndex, IndexedRecord, Location, Totals};
 use super::lost::ShortSegments;

@@ -143,16 +143,16 @@ async fn a_start_reads_little_of_what_was_saved() {
     tokio::time::pause();
     // A checkpoint is written within ten seconds. While the store is idle, the paused clock advances by itself.
     for _ in 0..1000 {
-        if store.shared.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire) == 0 {
+        if store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire) == 0 {
             break;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.scope.blocking(|| ()).await.unwrap();
     }
-    assert_eq!(store.shared.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire), 0, "a checkpoint was written");
+    assert_eq!(store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire), 0, "a checkpoint was written");
     // The earlier checkpoint may not include the last chunk. This one includes all chunks.
-    let shared = store.shared.clone();
-    store.shared.flushes.run(move || shared.save_checkpoint()).await.unwrap().unwrap();
+    let stored = store.stored.clone();
+    store.lanes.flushes.run(move || stored.save_checkpoint()).await.unwrap().unwrap();
     drop(store);
     machine.crash(1);
     machine.take_bytes_read();

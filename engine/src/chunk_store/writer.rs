@@ -6,27 +6,27 @@
 //! A writer that is dropped before it is sealed frees the space of its region. After a crash, the region has a header without a
 //! trailer, and recovery skips it.
 
-use super::StoreError;
-use super::flush::Sealed;
+use super::flush::{Region, Sealed, WriteLanes};
 use super::index::Location;
-use super::record::{Header, Trailer};
-use super::segment::Segment;
-use super::shared::SharedStore;
+use super::piece::Piece;
+use super::record::{Header, Layout, State, Trailer};
+use super::tail::Tail;
 use super::write_claims::WriteClaim;
-use crate::disk::buffer::DiskBuffer;
-use crate::disk::is_unreadable;
+use super::{BeginWrite, StoreError};
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::limit::{BLOCK_RUN_BYTES, DISK_PIECE_BYTES};
+use dfs_core::limit::BLOCK_RUN_BYTES;
+use dfs_transport::lock::MutexGuard;
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons the write.
 #[must_use = "dropping a writer abandons the write"]
 pub struct ChunkWriter {
-    shared: Arc<SharedStore>,
+    lanes: Arc<WriteLanes>,
     claim: WriteClaim,
     region: Region,
     header: Header,
@@ -42,25 +42,94 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    pub(super) fn new(
-        shared: Arc<SharedStore>,
+    /// Returns a writer with its own region of a segment, or the chunk's checksum if the chunk is already stored. If
+    /// the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
+    pub(super) fn begin(
+        lanes: &Arc<WriteLanes>,
         claim: WriteClaim,
-        segment: Arc<Segment>,
-        header: Header,
-        replaces: Option<Location>,
-    ) -> ChunkWriter {
-        let (offset, length) = (header.position.offset, header.layout.record_length);
-        ChunkWriter {
-            region: Region { shared: shared.clone(), segment, offset, length, is_abandoned: true },
-            shared,
+        length: u32,
+        now: Instant,
+    ) -> Result<BeginWrite, StoreError> {
+        let stored = &lanes.stored;
+        let (key, _unfinished) = (claim.key(), lanes.beginnings.enter());
+        // The claim was made before this lookup, so the index has the record of any earlier writer.
+        let present = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+        if let Some(held) = present
+            && !(stored.damaged.contains(&key, &held) && held.layout.payload_length == length)
+        {
+            return Ok(BeginWrite::Held(held.checksum));
+        }
+        ChunkWriter::reserve(lanes, claim, length, present, false, now).map(BeginWrite::Write)
+    }
+
+    /// Returns a writer with its own region of a segment. Its record replaces the record `present`, which must have the
+    /// same content. `moves` is true if this record only moves to another place. Blocks the thread.
+    pub(super) fn reserve(
+        lanes: &Arc<WriteLanes>,
+        claim: WriteClaim,
+        length: u32,
+        present: Option<Location>,
+        moves: bool,
+        now: Instant,
+    ) -> Result<ChunkWriter, StoreError> {
+        let stored = &lanes.stored;
+        let tail = stored.allocator.tail.lock();
+        stored.allocator.space.refresh(now, &*stored.disk, tail.unused_bytes());
+        ChunkWriter::reserve_in(lanes, tail, claim, length, present, moves)
+    }
+
+    /// Like [`ChunkWriter::begin`], but does not block. Gives the claim back unless the chunk is new and gets its region without
+    /// access to the disk.
+    pub(super) fn try_begin(
+        lanes: &Arc<WriteLanes>,
+        claim: WriteClaim,
+        length: u32,
+        now: Instant,
+    ) -> Result<Result<ChunkWriter, StoreError>, WriteClaim> {
+        let stored = &lanes.stored;
+        let is_ready = stored.index.get_cached(&claim.key()) == Some(None) && stored.allocator.space.is_fresh(now);
+        match stored.allocator.tail.try_lock() {
+            Some(tail)
+                if is_ready && tail.has_room(stored.allocator.segment_bytes, Layout::of(length).record_length) =>
+            {
+                Ok(ChunkWriter::reserve_in(lanes, tail, claim, length, None, false))
+            }
+            _ => Err(claim),
+        }
+    }
+
+    /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
+    fn reserve_in(
+        lanes: &Arc<WriteLanes>,
+        mut tail: MutexGuard<'_, Tail>,
+        mut claim: WriteClaim,
+        length: u32,
+        present: Option<Location>,
+        moves: bool,
+    ) -> Result<ChunkWriter, StoreError> {
+        let stored = &lanes.stored;
+        let (key, layout) = (claim.key(), Layout::of(length));
+        if !stored.allocator.space.take(layout.record_length, moves) {
+            return Err(StoreError::Full);
+        }
+        let (segment, position) = tail
+            .reserve(&stored.segments, stored.allocator.segment_bytes, layout.record_length)
+            .map_err(|error| StoreError::of_write(&error))?;
+        claim.add_region(position);
+        drop(tail);
+        let sequence = lanes.next_sequence.fetch_add(1, Ordering::Relaxed);
+        let header = Header { state: State::Live, owner: stored.owner, key, layout, position, sequence };
+        Ok(ChunkWriter {
+            region: Region::new(lanes.clone(), segment, &header),
+            lanes: lanes.clone(),
             claim,
             header,
-            replaces,
+            replaces: present,
             piece: None,
             received: 0,
             posted: None,
             failure: None,
-        }
+        })
     }
 
     /// Adds the next bytes of the chunk. Waits if earlier bytes are still being written to the disk.
@@ -110,16 +179,16 @@ impl ChunkWriter {
         // If this call is cancelled, the piece is lost.
         self.failure = Some(StoreError::Stopping);
         self.settle().await?;
-        let permit = self.shared.unless_hanging(self.shared.write_permits.clone().acquire_owned()).await?;
+        let permit = self.lanes.stored.health.unless_hanging(self.lanes.write_permits.clone().acquire_owned()).await?;
         let permit = permit.map_err(|_| StoreError::Stopping)?;
         self.failure = None;
-        let (shared, segment) = (self.shared.clone(), self.region.segment.clone());
+        let (lanes, segment) = (self.lanes.clone(), self.region.segment.clone());
         let (result, posted) = oneshot::channel();
         self.posted = Some(posted);
-        self.shared.writes.post(
+        self.lanes.writes.post(
             move || {
                 let _permit = permit;
-                shared.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
+                lanes.write(&segment, piece.offset, &[IoSlice::new(&piece.buffer)])
             },
             move |outcome| {
                 let _ = result.send(outcome);
@@ -152,15 +221,15 @@ impl ChunkWriter {
         self.settle().await?;
         last.add(&trailer.encode());
         last.pad_to(last.buffer.len());
-        let ChunkWriter { shared, claim, region, header, replaces, .. } = self;
+        let ChunkWriter { lanes, claim, region, header, replaces, .. } = self;
         let (done, outcome) = oneshot::channel();
-        shared.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
-        shared.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
+        lanes.enqueue(Sealed { region, claim, last, header, replaces, checksum, done });
+        lanes.stored.health.unless_hanging(outcome).await?.unwrap_or(Err(StoreError::Stopping))
     }
 
     fn check(&mut self) -> Result<(), StoreError> {
         self.failure.map_or(Ok(()), Err)?;
-        self.shared.check()
+        self.lanes.stored.health.check()
     }
 
     fn broken(&mut self, error: StoreError) -> StoreError {
@@ -171,101 +240,9 @@ impl ChunkWriter {
     /// Waits for the current write job, if there is one.
     async fn settle(&mut self) -> Result<(), StoreError> {
         let Some(posted) = &mut self.posted else { return Ok(()) };
-        let outcome = self.shared.unless_hanging(posted).await;
+        let outcome = self.lanes.stored.health.unless_hanging(posted).await;
         let outcome = outcome.and_then(|outcome| outcome.unwrap_or(Err(StoreError::Stopping)));
         self.posted = None;
         outcome.map_err(|error| self.broken(error))
-    }
-}
-
-/// Whole pages of a record, with up to [`DISK_PIECE_BYTES`] of payload. The first piece also has the header, the last one the
-/// trailer.
-pub struct Piece {
-    /// Offset in the segment file, in bytes.
-    pub offset: u64,
-    pub buffer: DiskBuffer,
-    filled: usize,
-}
-
-impl Piece {
-    /// Begins the piece whose payload starts at byte `from` of the chunk.
-    fn new(header: &Header, from: u32) -> Piece {
-        let layout = header.layout;
-        let payload = u64::from(layout.payload_offset + from);
-        let start = if from == 0 { 0 } else { payload };
-        let is_last = (layout.payload_length - from) as usize <= DISK_PIECE_BYTES;
-        let end = if is_last { layout.record_length } else { payload + DISK_PIECE_BYTES as u64 };
-        let buffer = DiskBuffer::new((end - start) as usize);
-        let mut piece = Piece { offset: header.position.offset + start, buffer, filled: 0 };
-        if from == 0 {
-            piece.add(&header.encode());
-            piece.pad_to(layout.payload_offset as usize);
-        }
-        piece
-    }
-
-    fn add(&mut self, bytes: &[u8]) {
-        self.buffer[self.filled..][..bytes.len()].copy_from_slice(bytes);
-        self.filled += bytes.len();
-    }
-
-    fn pad_to(&mut self, end: usize) {
-        self.buffer[self.filled..end].fill(0);
-        self.filled = end;
-    }
-}
-
-/// The region of a segment that is reserved for a record. If the record is abandoned, frees the space of the region.
-pub struct Region {
-    shared: Arc<SharedStore>,
-    pub segment: Arc<Segment>,
-    /// Offset of the region in the segment file, in bytes.
-    offset: u64,
-    /// Length of the region in bytes.
-    length: u64,
-    is_abandoned: bool,
-}
-
-impl Region {
-    /// Keeps the region, because it contains a complete record.
-    pub fn keep(&mut self) {
-        self.is_abandoned = false;
-    }
-}
-
-impl Drop for Region {
-    fn drop(&mut self) {
-        if !self.is_abandoned {
-            return;
-        }
-        // The next checkpoint lets a restart skip the region, like a region with a record.
-        self.shared.unsaved_bytes.fetch_add(self.length, Ordering::AcqRel);
-        let (shared, segment) = (self.shared.clone(), self.segment.clone());
-        let range = self.offset..self.offset + self.length;
-        // The writes lane may still have writes of the record. The flushes lane can wait for the disk: file systems
-        // write what is cached of a range before they free it.
-        self.shared.writes.post(
-            || (),
-            move |()| {
-                let freeing = shared.clone();
-                shared.flushes.post(move || freeing.free_region(&segment, range), drop);
-            },
-        );
-    }
-}
-
-impl SharedStore {
-    /// Writes pieces of records one after the other, starting at `offset`. Blocks the thread.
-    pub fn write(&self, segment: &Segment, offset: u64, pieces: &[IoSlice<'_>]) -> Result<(), StoreError> {
-        if self.writes_closed.load(Ordering::Acquire) {
-            return Err(StoreError::Stopping);
-        }
-        segment.file.write_at(offset, pieces).map_err(|error| {
-            if is_unreadable(&error) {
-                return self.fail(&error, "write a chunk");
-            }
-            tracing::warn!(%error, segment = segment.number, "a chunk could not be written");
-            StoreError::of_write(&error)
-        })
     }
 }

@@ -9,8 +9,8 @@
 //! | entries | frames like those in a snapshot file, each with some encoded log entries, without secrets |
 //! | last 16 bytes | length of the snapshot (64-bit little-endian), and the magic `DFS-BKP\n` |
 
-use super::RaftHandle;
 use super::codec::{self, CodecError};
+use super::local_member::LocalMember;
 use super::log_store::{decode_entry, encode_entry};
 use super::network::SNAPSHOT_CHUNK_BYTES;
 use super::snapshot::{SnapshotFile, encode_frame};
@@ -27,67 +27,68 @@ const ENTRIES: u8 = b'L';
 /// Approximate maximum size of a page in bytes. A frame of the snapshot has about half this size.
 const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
 
-impl RaftHandle {
-    /// Returns the next part of a backup, or the first part of a new one.
-    ///
-    /// # Errors
-    /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the backup, or finds
-    /// them damaged. Start a new one. [`Refusal::NotLeader`] if this node is not the leader.
-    pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
-        self.check_leadership()?;
-        let snapshot = self.engine().machine.current_snapshot();
-        let (last, length) = snapshot.as_ref().map(|(last, file)| (*last, file.length - file.header)).unzip();
-        let length = length.unwrap_or(0);
-        let next = last.map_or(0, |last| last + 1);
-        let end = next.max(self.state().applied + 1);
-        let position = position.unwrap_or(BackupPosition { snapshot: last, offset: 0, next, end });
-        if position.snapshot != last || position.offset > length || position.next > position.end {
-            return Err(Refusal::BackupGone);
-        }
-        match snapshot {
-            Some((_, file)) if position.offset < length => self.snapshot_page(file, position).await,
-            _ => self.entries_page(position, length).await,
-        }
+/// Returns the next part of a backup, or the first part of a new one.
+pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
+    let snapshot = local.network.machine.current_snapshot();
+    let (last, length) = snapshot.as_ref().map(|(last, file)| (*last, file.length - file.header)).unzip();
+    let length = length.unwrap_or(0);
+    let next = last.map_or(0, |last| last + 1);
+    let end = next.max(local.state().applied + 1);
+    let position = position.unwrap_or(BackupPosition { snapshot: last, offset: 0, next, end });
+    if position.snapshot != last || position.offset > length || position.next > position.end {
+        return Err(Refusal::BackupGone);
     }
+    match snapshot {
+        Some((_, file)) if position.offset < length => snapshot_page(local, file, position).await,
+        _ => entries_page(local, position, length).await,
+    }
+}
 
-    async fn snapshot_page(&self, file: SnapshotFile, position: BackupPosition) -> Result<BackupPage, Refusal> {
-        let reading =
-            self.engine().scope.blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4)).await;
-        let bytes = reading.map_err(|_| Refusal::Stopping)?.map_err(|error| {
-            self.engine().machine.suspect_snapshot(&error);
-            Refusal::BackupGone
-        })?;
-        let offset = position.offset + bytes.len() as u64;
-        Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
-    }
+async fn snapshot_page(
+    local: &LocalMember,
+    file: SnapshotFile,
+    position: BackupPosition,
+) -> Result<BackupPage, Refusal> {
+    let reading =
+        local.network.scope.blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4)).await;
+    let bytes = reading.map_err(|_| Refusal::Stopping)?.map_err(|error| {
+        local.network.machine.suspect_snapshot(&error);
+        Refusal::BackupGone
+    })?;
+    let offset = position.offset + bytes.len() as u64;
+    Ok(BackupPage { bytes, next: Some(BackupPosition { offset, ..position }) })
+}
 
-    async fn entries_page(&self, position: BackupPosition, snapshot_bytes: u64) -> Result<BackupPage, Refusal> {
-        if position.next >= position.end {
-            let bytes = [snapshot_bytes.to_le_bytes(), MAGIC].concat();
-            return Ok(BackupPage { bytes, next: None });
-        }
-        let log = self.own().log.reader().ok_or(Refusal::Stopping)?;
-        let read = log.read(position.next, position.end, PAGE_BYTES).await;
-        let entries: Vec<LogEntry> = read.map_err(|error| {
-            self.engine().machine.supersede_log(&error);
-            Refusal::BackupGone
-        })?;
-        // Entries are missing if the log was purged meanwhile.
-        let is_complete = (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
-        if entries.is_empty() || !is_complete {
-            return Err(Refusal::BackupGone);
-        }
-        let next = position.next + entries.len() as u64;
-        let encode = |mut entry: LogEntry| {
-            if let Payload::Normal(entry) = &mut entry.payload {
-                entry.command.hide_secrets();
-            }
-            encode_entry(&entry)
-        };
-        let encoded: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
-        let bytes = encode_frame(ENTRIES, &codec::encode(&encoded)).map_err(|_| Refusal::TooLarge)?;
-        Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
+async fn entries_page(
+    local: &LocalMember,
+    position: BackupPosition,
+    snapshot_bytes: u64,
+) -> Result<BackupPage, Refusal> {
+    if position.next >= position.end {
+        let bytes = [snapshot_bytes.to_le_bytes(), MAGIC].concat();
+        return Ok(BackupPage { bytes, next: None });
     }
+    let log = local.own().log.reader().ok_or(Refusal::Stopping)?;
+    let read = log.read(position.next, position.end, PAGE_BYTES).await;
+    let entries: Vec<LogEntry> = read.map_err(|error| {
+        local.network.machine.supersede_log(&error);
+        Refusal::BackupGone
+    })?;
+    // Entries are missing if the log was purged meanwhile.
+    let is_complete = (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
+    if entries.is_empty() || !is_complete {
+        return Err(Refusal::BackupGone);
+    }
+    let next = position.next + entries.len() as u64;
+    let encode = |mut entry: LogEntry| {
+        if let Payload::Normal(entry) = &mut entry.payload {
+            entry.command.hide_secrets();
+        }
+        encode_entry(&entry)
+    };
+    let encoded: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
+    let bytes = encode_frame(ENTRIES, &codec::encode(&encoded)).map_err(|_| Refusal::TooLarge)?;
+    Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
 }
 
 /// A complete backup file.

@@ -3,15 +3,12 @@
 //! A response to a heartbeat proves little. So the leader also checks that each member's durable log grows, and remembers
 //! what nodes say about themselves in their introductions.
 
-use super::RaftHandle;
-use super::members::MemberView;
+use super::member_view::MemberView;
 use super::participation::Participation;
-use super::state::MemberProgress;
 use super::types::MemberId;
 use super::wire::Introduction;
-use dfs_core::id::{NodeId, NodeName};
+use dfs_core::id::NodeId;
 use dfs_core::position::LogPosition;
-use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
@@ -57,19 +54,19 @@ impl MemberReports {
     }
 
     /// Returns the fault that a silent member has reported.
-    fn fault(&self, member: MemberId) -> Option<MemberFault> {
+    pub(super) fn fault(&self, member: MemberId) -> Option<MemberFault> {
         self.0.lock().get(&member).filter(|report| report.is_valid())?.participation.fault()
     }
 
     /// Returns the nodes that have committed entries that a leader lacked, each with its position.
-    fn conflicting(&self) -> Vec<(NodeId, LogPosition)> {
+    pub(super) fn conflicting(&self) -> Vec<(NodeId, LogPosition)> {
         let reports = self.0.lock();
         let conflicting = reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
         conflicting.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
     }
 
     /// Returns the address of a process of this node that is not one of the members.
-    fn second_process(&self, node: NodeId, members: &[MemberView]) -> Option<SocketAddr> {
+    pub(super) fn second_process(&self, node: NodeId, members: &[MemberView]) -> Option<SocketAddr> {
         let is_member =
             |id: &MemberId, address| members.iter().any(|member| member.id == *id || member.address == address);
         let reports = self.0.lock();
@@ -103,45 +100,9 @@ impl MemberStalls {
         *stalls = behind.map(stall).collect();
     }
 
-    fn contains(&self, member: &MemberView) -> bool {
+    pub(super) fn contains(&self, member: &MemberView) -> bool {
         let stalls = self.0.lock();
         stalls.get(&member.id).is_some_and(|stall| stall.checks >= STALLED_CHECKS && stall.matched == member.matched)
-    }
-}
-
-impl RaftHandle {
-    /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.
-    #[must_use]
-    pub fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
-        let mut members = if self.is_leader() { self.members().0 } else { Vec::new() };
-        // A node that lost its log has two members until the new one has caught up. Only the new one counts.
-        members.sort_by_key(|member| !member.votes);
-        let progress = |member: &MemberView| MemberProgress {
-            matched: member.matched,
-            silent_ms: member.silence.map(whole_milliseconds),
-            votes: member.votes && member.has_log,
-            fault: self.fault_of(member, &members),
-        };
-        members.iter().map(|member| (member.id.node, progress(member))).collect()
-    }
-
-    /// Stops the metadata if another member has changes that this leader lacks. Otherwise there would be two histories
-    /// with acknowledged files, and a recovery can keep only one.
-    pub(super) async fn confirm_conflicting_members(&self) {
-        for (node, position) in self.engine().reports.conflicting() {
-            // A refusal is logged or temporary, and the next check tries again.
-            let _ = self.confirm_position(NodeName::metadata(node), position).await;
-        }
-    }
-
-    fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {
-        let engine = self.engine();
-        if !member.responds {
-            return engine.reports.fault(member.id);
-        }
-        let own = if member.id == self.member() { self.own_fault() } else { None };
-        own.or(engine.stalls.contains(member).then_some(MemberFault::Stalled))
-            .or_else(|| engine.reports.second_process(member.id.node, members).map(MemberFault::RunsTwice))
     }
 }
 

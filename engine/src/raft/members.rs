@@ -6,44 +6,36 @@
 //!
 //! A node that moved to another address introduces itself to the others, which then use the new address. The leader also
 //! stores the address in the list of members.
+//!
+//! A member whose log does not become durable stops taking part until its disk responds, and a leader hands over first.
+//! Otherwise the cluster would look healthy with one copy fewer.
 
-use super::RaftHandle;
-use super::handle::refusal;
-use super::types::{Member, MemberId, StoredMembership};
+use super::RaftFailure;
+use super::introductions::Introductions;
+use super::local_member::{LocalMember, refusal};
+use super::member_faults::MemberStalls;
+use super::member_view::{CHECK_INTERVAL, MemberView, SILENCE_MAX};
+use super::participation::Participation;
+use super::state::MemberProgress;
+use super::types::{Member, MemberId};
 use super::wire::Introduction;
+use super::writer::LogWriter;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::refusal::Refusal;
+use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::MemberFault;
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{ChangeMembers, Instant as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-/// How often the leader checks which members respond, have moved or have caught up.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time without a response after which the leader checks whether a member's node has a new log or address. A metadata
-/// node that has received nothing from a leader for this time sends its own address to the others.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The free disk space is checked once in this many checks of the members.
 const SPACE_ROUNDS: u64 = 10;
-
-/// A member as the leader sees it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct MemberView {
-    pub(super) id: MemberId,
-    pub(super) address: SocketAddr,
-    pub(super) votes: bool,
-    pub(super) responds: bool,
-    /// False if its node has come back with another log.
-    pub(super) has_log: bool,
-    /// The last log entry that the member has stored.
-    pub(super) matched: Option<u64>,
-    /// The time since the member last responded.
-    pub(super) silence: Option<Duration>,
-}
 
 /// What the leader does to keep the list of members up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,92 +73,43 @@ fn steps(members: &[MemberView], last: u64, moved: impl Fn(MemberId) -> Option<S
     members.iter().filter_map(step).collect()
 }
 
-/// Returns true if a member has a vote. While the set of voters changes, it must be in both the old and the new set.
-pub(super) fn votes(committed: &StoredMembership, member: MemberId) -> bool {
-    let sets = committed.get_joint_config();
-    !sets.is_empty() && sets.iter().all(|set| set.contains(&member))
+/// Keeps the list of members up to date, and watches the members.
+pub(super) struct MemberKeeper {
+    local: Arc<LocalMember>,
+    writer: Arc<LogWriter>,
+    introductions: Arc<Introductions>,
+    stalls: MemberStalls,
 }
 
-impl RaftHandle {
+impl MemberKeeper {
+    pub(super) fn new(
+        local: Arc<LocalMember>,
+        writer: Arc<LogWriter>,
+        introductions: Arc<Introductions>,
+    ) -> MemberKeeper {
+        MemberKeeper { local, writer, introductions, stalls: MemberStalls::default() }
+    }
+
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
     /// it receives nothing from a leader. Watches this node's log, disk and snapshot. A member of a cluster with other
     /// nodes takes no part in Raft without this call. Never returns.
-    pub async fn watch_members(self) {
-        tokio::join!(biased; self.update_members(), self.watch_own_member(), self.engine().machine.watch_snapshot());
-    }
-
-    async fn update_members(&self) {
-        self.finish_start().await;
-        if !self.is_initialised() || self.has_moved() {
-            // If this node has lost its log, the leader must not count on its vote any longer.
-            self.introduce_to_all().await;
-        }
-        for round in 0_u64.. {
-            // Under load, a member always lacks the newest entries. It has caught up if it has those of the last check.
-            let (_, last) = self.members();
-            sleep(CHECK_INTERVAL).await;
-            if round.is_multiple_of(SPACE_ROUNDS) {
-                self.look_at_space().await;
-                if self.is_leader() {
-                    self.introduce_to_all().await;
-                }
-            }
-            if self.is_leader() {
-                self.confirm_conflicting_members().await;
-            }
-            for step in self.next_steps(last) {
-                if let Err(refusal) = self.take(step).await {
-                    tracing::debug!(%refusal, ?step, "the metadata members were not changed; this is tried again");
-                }
-            }
-            if !self.is_leader() && self.engine().elections.silence() > SILENCE_MAX {
-                self.introduce_to_all().await;
-            }
-        }
-    }
-
-    /// Returns true if the list of members has another address for this member.
-    fn has_moved(&self) -> bool {
-        let membership = self.raft().metrics().borrow_watched().membership_config.clone();
-        membership.get_node(&self.member()).is_some_and(|listed| listed.address != self.engine().address)
+    pub(super) async fn watch_members(&self) {
+        tokio::join!(biased; self.update_members(), self.watch_own_member(), self.local.network.machine.watch_snapshot());
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
-    ///
-    /// # Errors
-    /// [`Refusal::NodeSilent`] if the node does not respond at this address. [`Refusal::WrongCluster`] if it belongs to
-    /// another cluster.
-    pub async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
-        self.check_leadership()?;
-        let found = self.introduce(node.address, Some(node.node)).await.ok_or(Refusal::NodeSilent)?;
+    pub(super) async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
+        self.writer.check_leadership()?;
+        let found = self.introductions.introduce(node.address, Some(node.node)).await.ok_or(Refusal::NodeSilent)?;
         self.add_without_vote(&found).await
     }
 
-    async fn add_without_vote(&self, found: &Introduction) -> Result<(), Refusal> {
-        if found.cluster.is_some() && found.cluster != self.state().cluster {
-            return Err(Refusal::WrongCluster);
-        }
-        let added = Member { address: found.address };
-        let adding = self.raft().add_learner(found.member, added, false).await;
-        adding.map(drop).map_err(|error| refusal(&error))
-    }
-
-    /// Changes the list of members. Voters that are removed are no longer members.
-    async fn change_members(&self, change: ChangeMembers<MemberId, Member>) -> Result<(), Refusal> {
-        let changing = self.raft().change_membership(change, false).await;
-        changing.map(drop).map_err(|error| refusal(&error))
-    }
-
     /// Removes a metadata node from the cluster. The leader cannot remove itself, so it makes another node the leader.
-    ///
-    /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader, or no longer. Repeat the request at the new leader.
-    /// [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
-    pub async fn remove_member(&self, node: NodeId) -> Result<(), Refusal> {
-        self.check_leadership()?;
+    pub(super) async fn remove_member(&self, node: NodeId) -> Result<(), Refusal> {
+        self.writer.check_leadership()?;
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS / 2);
         let (removed, voters) = loop {
-            let (members, _) = self.members();
+            let (members, _) = self.local.members();
             let (removed, mut voters): (Vec<_>, Vec<_>) =
                 members.into_iter().partition(|member| member.id.node == node);
             voters.retain(|member| member.votes);
@@ -182,10 +125,10 @@ impl RaftHandle {
             }
             sleep(Duration::from_millis(50)).await;
         };
-        if node == self.member().node {
+        if node == self.local.member().node {
             let next = voters.iter().filter(|member| member.responds).max_by_key(|member| member.matched);
             if let Some(next) = next {
-                self.raft().trigger().transfer_leader(next.id).await.map_err(|_| Refusal::Stopping)?;
+                self.local.raft().trigger().transfer_leader(next.id).await.map_err(|_| Refusal::Stopping)?;
             }
             return Err(Refusal::NotLeader { leader: None });
         }
@@ -200,59 +143,166 @@ impl RaftHandle {
         Ok(())
     }
 
+    async fn update_members(&self) {
+        self.introductions.finish_start().await;
+        if !self.local.is_initialised() || self.has_moved() {
+            // If this node has lost its log, the leader must not count on its vote any longer.
+            self.introductions.introduce_to_all().await;
+        }
+        for round in 0_u64.. {
+            // Under load, a member always lacks the newest entries. It has caught up if it has those of the last check.
+            let (_, last) = self.local.members();
+            sleep(CHECK_INTERVAL).await;
+            if round.is_multiple_of(SPACE_ROUNDS) {
+                self.introductions.look_at_space().await;
+                if self.local.is_leader() {
+                    self.introductions.introduce_to_all().await;
+                }
+            }
+            if self.local.is_leader() {
+                self.confirm_conflicting_members().await;
+            }
+            for step in self.next_steps(last) {
+                if let Err(refusal) = self.take(step).await {
+                    tracing::debug!(%refusal, ?step, "the metadata members were not changed; this is tried again");
+                }
+            }
+            if !self.local.is_leader() && self.local.elections.silence() > SILENCE_MAX {
+                self.introductions.introduce_to_all().await;
+            }
+        }
+    }
+
+    /// Returns true if the list of members has another address for this member.
+    fn has_moved(&self) -> bool {
+        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+        membership.get_node(&self.local.member()).is_some_and(|listed| listed.address != self.local.address)
+    }
+
+    async fn add_without_vote(&self, found: &Introduction) -> Result<(), Refusal> {
+        if found.cluster.is_some() && found.cluster != self.local.state().cluster {
+            return Err(Refusal::WrongCluster);
+        }
+        let added = Member { address: found.address };
+        let adding = self.local.raft().add_learner(found.member, added, false).await;
+        adding.map(drop).map_err(|error| refusal(&error))
+    }
+
+    /// Changes the list of members. Voters that are removed are no longer members.
+    async fn change_members(&self, change: ChangeMembers<MemberId, Member>) -> Result<(), Refusal> {
+        let changing = self.local.raft().change_membership(change, false).await;
+        changing.map(drop).map_err(|error| refusal(&error))
+    }
+
+    /// Replaces an outdated log, and watches the disk. Never returns.
+    async fn watch_own_member(&self) {
+        let mut changes = self.local.participation.subscribe();
+        let mut was_overdue = false;
+        loop {
+            let outdated = async { changes.wait_for(|present| *present == Participation::Outdated).await.is_ok() };
+            if timeout(CHECK_INTERVAL, outdated).await.is_ok() {
+                if let Err(error) = self.local.replace_log().await {
+                    tracing::error!(%error, "cannot continue with a new Raft log");
+                    self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
+                    return std::future::pending().await;
+                }
+                self.introductions.introduce_to_all().await;
+            }
+            // One check is not enough, because this process may have stood still.
+            let is_overdue = self.local.own().log.is_overdue();
+            if is_overdue && was_overdue {
+                self.step_aside().await;
+            } else if !is_overdue && self.local.participate(&[Participation::DiskHangs], Participation::Active) {
+                tracing::info!(name: "disk_hangs", "the disk responds again");
+            }
+            was_overdue = is_overdue;
+            self.stalls.check(self.local.members());
+        }
+    }
+
+    /// Stops taking part because the disk hangs. A leader hands over to a member that has stored more than itself.
+    /// Without such a member it continues, because it can still serve reads.
+    async fn step_aside(&self) {
+        let own = self.local.own();
+        // openraft cannot report a later term until it has stored it.
+        if self.local.is_leader() && own.log.term() == Some(self.local.state().term) {
+            let (members, _) = self.local.members();
+            let stored = members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
+            let ahead = members.iter().filter(|member| member.votes && member.responds && member.matched > stored);
+            let Some(next) = ahead.max_by_key(|member| member.matched) else { return };
+            // If the other member does not take over, an election follows, because this one sends no more heartbeats.
+            let _ = own.raft.trigger().transfer_leader(next.id).await;
+        }
+        if self.local.participate(&[Participation::Active], Participation::DiskHangs) {
+            tracing::error!(
+                name: "disk_hangs",
+                "an fsync of the Raft log does not return; this node neither leads nor votes until its disk responds"
+            );
+        }
+    }
+
+    /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.
+    pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
+        let mut members = if self.local.is_leader() { self.local.members().0 } else { Vec::new() };
+        // A node that lost its log has two members until the new one has caught up. Only the new one counts.
+        members.sort_by_key(|member| !member.votes);
+        let progress = |member: &MemberView| MemberProgress {
+            matched: member.matched,
+            silent_ms: member.silence.map(whole_milliseconds),
+            votes: member.votes && member.has_log,
+            fault: self.fault_of(member, &members),
+        };
+        members.iter().map(|member| (member.id.node, progress(member))).collect()
+    }
+
+    /// Stops the metadata if another member has changes that this leader lacks. Otherwise there would be two histories
+    /// with acknowledged files, and a recovery can keep only one.
+    async fn confirm_conflicting_members(&self) {
+        for (node, position) in self.introductions.reports.conflicting() {
+            // A refusal is logged or temporary, and the next check tries again.
+            let _ = self.writer.confirm_position(NodeName::metadata(node), position).await;
+        }
+    }
+
+    fn fault_of(&self, member: &MemberView, members: &[MemberView]) -> Option<MemberFault> {
+        if !member.responds {
+            return self.introductions.reports.fault(member.id);
+        }
+        let own = if member.id == self.local.member() { self.local.own_fault() } else { None };
+        own.or(self.stalls.contains(member).then_some(MemberFault::Stalled))
+            .or_else(|| self.introductions.reports.second_process(member.id.node, members).map(MemberFault::RunsTwice))
+    }
+
     /// Returns the next steps for the members. `last` is the index of the last log entry at the previous check.
     fn next_steps(&self, last: u64) -> Vec<Step> {
         let (present, committed) = {
-            let metrics = self.raft().metrics();
+            let metrics = self.local.raft().metrics();
             let metrics = metrics.borrow_watched();
             (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
         };
-        if !self.is_leader() || present.log_id() != committed.log_id() {
+        if !self.local.is_leader() || present.log_id() != committed.log_id() {
             return Vec::new();
         }
         if present.get_joint_config().len() > 1 {
             return vec![Step::Complete];
         }
-        let engine = self.engine();
-        let moved = |member| if member == self.member() { Some(engine.address) } else { engine.addresses.get(member) };
-        steps(&self.members().0, last, moved)
-    }
-
-    /// Returns all members and the index of the last log entry. Returns no members if this node is not the leader.
-    pub(super) fn members(&self) -> (Vec<MemberView>, u64) {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
-        let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
-            // No member has this entry. So after an election, none gets a vote before the next check.
-            return (Vec::new(), u64::MAX);
+        let moved = |member| {
+            if member == self.local.member() {
+                Some(self.local.address)
+            } else {
+                self.local.network.addresses.get(member)
+            }
         };
-        let silence = |id: &MemberId| heartbeats.get(id).copied().flatten().map(|at| at.elapsed());
-        let responds = |id: &MemberId| silence(id).is_some_and(|silence| silence < SILENCE_MAX);
-        let view = |(id, member): (&MemberId, &Member)| MemberView {
-            id: *id,
-            address: member.address,
-            votes: votes(&metrics.committed_membership_config, *id),
-            responds: *id == self.member() || responds(id),
-            has_log: *id == self.member() || !self.engine().addresses.has_lost_log(*id, silence(id)),
-            matched: replication.get(id).copied().flatten().map(|matched| matched.index),
-            silence: if *id == self.member() { Some(Duration::ZERO) } else { silence(id) },
-        };
-        (metrics.membership_config.nodes().map(view).collect(), metrics.last_log_index.unwrap_or(0))
-    }
-
-    /// Returns the nodes that have votes.
-    pub(super) fn voters(&self) -> BTreeSet<NodeId> {
-        let metrics = self.raft().metrics();
-        metrics.borrow_watched().committed_membership_config.voter_ids().map(|voter| voter.node).collect()
+        steps(&self.local.members().0, last, moved)
     }
 
     async fn take(&self, step: Step) -> Result<(), Refusal> {
-        let membership = self.raft().metrics().borrow_watched().membership_config.clone();
+        let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         match step {
             Step::Complete => self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?,
             Step::Ask(id) => {
                 let Some(member) = membership.get_node(&id).copied() else { return Ok(()) };
-                let Some(found) = self.find(id, member.address).await else { return Ok(()) };
+                let Some(found) = self.introductions.find(id, member.address).await else { return Ok(()) };
                 if membership.get_node(&found.member).is_none() {
                     self.add_without_vote(&found).await?;
                     let node = NodeName::metadata(id.node);

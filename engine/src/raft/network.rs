@@ -7,7 +7,7 @@
 
 mod stream;
 
-use super::introductions::MemberAddresses;
+use super::addresses::MemberAddresses;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{Member, MemberId, TypeConfig, Vote};

@@ -3,13 +3,12 @@
 //! A client repeats a request if it loses the connection. The retry waits for the entry that is already in the log, and
 //! writes no other one.
 
-use super::RaftHandle;
-use super::handle::refusal;
+use super::local_member::refusal;
 use super::state_machine::StateMachine;
 use super::types::{Applied, TypeConfig};
 use dfs_core::checksum::Digest;
 use dfs_core::limit::METADATA_REQUESTS_MAX;
-use dfs_core::meta::{Entry, Outcome};
+use dfs_core::meta::Entry;
 use dfs_core::refusal::Refusal;
 use dfs_transport::lock::Mutex;
 use futures_util::StreamExt;
@@ -18,12 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
-
-/// Interval at which a caller that waits for a write checks that this metadata node still leads with a quorum.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time that a caller waits while no entry is applied. The write may still be applied later.
-const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+use tokio::time::Instant;
 
 /// Receives the result of a write.
 pub(super) type PendingWrite = watch::Receiver<Option<Applied>>;
@@ -86,28 +80,5 @@ pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writ
 impl Drop for WriteEnd {
     fn drop(&mut self) {
         self.writes.0.lock().writes.remove(&self.request);
-    }
-}
-
-impl RaftHandle {
-    /// Waits for the result of a write for as long as this metadata node leads with a quorum and applies entries.
-    pub(super) async fn result_of(&self, mut write: PendingWrite) -> Result<Outcome, Refusal> {
-        let mut progress: Option<(u64, Instant)> = None;
-        loop {
-            match timeout(CHECK_INTERVAL, write.wait_for(Option::is_some)).await {
-                Ok(Ok(result)) => return result.clone().unwrap_or(Err(Refusal::Internal)),
-                Ok(Err(_)) => return Err(Refusal::Stopping),
-                Err(_) => self.check_leadership()?,
-            }
-            let applied = self.state().applied;
-            match progress {
-                Some((last, since)) if last == applied => {
-                    if since.elapsed() >= STANDSTILL_MAX {
-                        return Err(Refusal::Unavailable);
-                    }
-                }
-                _ => progress = Some((applied, Instant::now())),
-            }
-        }
     }
 }

@@ -5,8 +5,9 @@
 //! therefore refuses to vote or to acknowledge entries in place of its former self. So does a node whose log turns out to
 //! be an older copy: see [`participation`](super::participation).
 
-use super::RaftHandle;
 use super::codec::{LogIdForm, VoteForm};
+use super::introductions::Introductions;
+use super::local_member::LocalMember;
 use super::network::SNAPSHOT_CHUNK_BYTES;
 use super::own_member::OwnMember;
 use super::snapshot::SnapshotFile;
@@ -27,6 +28,7 @@ use serde::Serialize;
 use std::future::ready;
 use std::io::{self, IoSlice};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
@@ -37,12 +39,23 @@ const STREAM_IDLE: Duration = Duration::from_secs(60 * 60);
 /// Maximum time for each step of a transfer or response.
 const STEP_WAIT: Duration = Duration::from_secs(10);
 
-impl RaftHandle {
+/// Serves the Raft protocol.
+pub(super) struct RaftServer {
+    local: Arc<LocalMember>,
+    introductions: Arc<Introductions>,
+    incoming: IncomingSnapshots,
+}
+
+impl RaftServer {
+    pub(super) fn new(local: Arc<LocalMember>, introductions: Arc<Introductions>) -> RaftServer {
+        RaftServer { local, introductions, incoming: IncomingSnapshots::default() }
+    }
+
     /// Serves one request of [`Service::Raft`](dfs_core::wire::Service::Raft) from another metadata node. Call this in
     /// a separate task, because a stream of log entries lasts as long as its leader leads.
-    pub async fn serve(&self, inbound: InboundRequest) {
+    pub(super) async fn serve(&self, inbound: InboundRequest) {
         // openraft spawns tasks in the scope of the current task. Without the box, the future would be twice as large.
-        self.engine().scope.clone().enter(Box::pin(self.serve_inside(inbound))).await;
+        self.local.network.scope.clone().enter(Box::pin(self.serve_inside(inbound))).await;
     }
 
     async fn serve_inside(&self, inbound: InboundRequest) {
@@ -75,8 +88,9 @@ impl RaftHandle {
             },
             StreamAppends::METHOD => {
                 let admitted = self.admitted(inbound.decode(), |stream: &StreamAppends| stream.to).await;
-                let checked = admitted
-                    .and_then(|(own, stream)| self.check_memory(&own, stream.term, stream.acknowledged).map(|()| own));
+                let checked = admitted.and_then(|(own, stream)| {
+                    self.local.check_memory(&own, stream.term, stream.acknowledged).map(|()| own)
+                });
                 match checked {
                     Ok(own) => Box::pin(self.append_all(own, inbound.into_exchange(), peer)).await,
                     Err(refusal) => refuse(inbound.exchange, refusal).await,
@@ -97,7 +111,7 @@ impl RaftHandle {
             }
             Introduce::METHOD => match inbound.decode::<Introduce>() {
                 Ok(Introduce(introduction)) if introduction.member.node == peer => {
-                    let answer = self.answer_introduction(&introduction).await;
+                    let answer = self.introductions.answer_introduction(&introduction).await;
                     reply(inbound.exchange, &answer).await;
                 }
                 Ok(_) => refuse(inbound.exchange, Refusal::NotPermitted).await,
@@ -115,7 +129,7 @@ impl RaftHandle {
     ) -> Result<(OwnMember, R), Refusal> {
         let request = request?;
         let to = receiver(&request);
-        Ok((self.admit(to).await?, request))
+        Ok((self.local.admit(to).await?, request))
     }
 
     /// Serves a request that has a single response. `parties` returns the vote and the receiver in the request, and `act`
@@ -142,7 +156,7 @@ impl RaftHandle {
         self.check_candidate(&ask)?;
         let response = own.raft.vote(ask.into()).await.map_err(|_| Refusal::Stopping)?;
         if response.vote_granted {
-            self.engine().elections.voted();
+            self.local.elections.voted();
         }
         Ok(response.into())
     }
@@ -154,24 +168,18 @@ impl RaftHandle {
 
     /// Refuses a candidate that lacks entries which other nodes have reported. This node's own log may have lost them.
     fn check_candidate(&self, ask: &AskVote) -> Result<(), Refusal> {
-        if self.engine().elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
-    }
-
-    /// Refuses a request whose leader lacks entries that are committed here, or if this node no longer takes part.
-    fn check_append(&self, own: &OwnMember, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
-        let entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
-        self.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
+        if self.local.elections.accepts(ask.last) { Ok(()) } else { Err(Refusal::Unavailable) }
     }
 
     /// Serves a heartbeat.
     async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
-        self.check_memory(&own, append.vote.term, append.previous)?;
+        self.local.check_memory(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> = append.try_into().map_err(|_| Refusal::Malformed)?;
-        self.check_append(&own, &request)?;
+        check_append(&self.local, &own, &request)?;
         let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
         let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.engine().elections.heard_leader();
+            self.local.elections.heard_leader();
         }
         Ok(response.into_stream_result(previous, last.or(previous)).into())
     }
@@ -188,12 +196,12 @@ impl RaftHandle {
     /// them.
     async fn append_all(&self, own: OwnMember, exchange: Exchange, peer: NodeId) {
         let (mut send, receive) = exchange.into_split();
-        let (handle, member) = (self.clone(), own.clone());
-        let is_accepted = move |request: &_| ready(handle.check_append(&member, request).is_ok());
+        let (local, member) = (self.local.clone(), own.clone());
+        let is_accepted = move |request: &_| ready(check_append(&local, &member, request).is_ok());
         let mut answers = pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
         while let Some(Ok(answer)) = answers.next().await {
             if answer.is_ok() {
-                self.engine().elections.heard_leader();
+                self.local.elections.heard_leader();
             }
             send.set_deadline(Instant::now() + STEP_WAIT);
             if send.send_message(&AppendAnswer::from(answer)).await.is_err() {
@@ -210,20 +218,20 @@ impl RaftHandle {
         announced: InstallSnapshot,
         exchange: &mut Exchange,
     ) -> Result<SnapshotAnswer, Refusal> {
-        let engine = self.engine();
-        let number = engine.incoming.supersede(announced.vote)?;
-        let mut newest = engine.incoming.newest.subscribe();
-        let turn = timeout(STEP_WAIT, engine.incoming.turn.acquire()).await;
+        let number = self.incoming.supersede(announced.vote)?;
+        let mut newest = self.incoming.newest.subscribe();
+        let turn = timeout(STEP_WAIT, self.incoming.turn.acquire()).await;
         let _turn = turn.ok().and_then(Result::ok).ok_or(Refusal::Overloaded)?;
         // Dropping this value removes the received file, whether the installation succeeds or not.
-        let incoming = IncomingFile { machine: engine.machine.clone(), path: engine.machine.temporary() };
+        let incoming =
+            IncomingFile { machine: self.local.network.machine.clone(), path: self.local.network.machine.temporary() };
         let file = tokio::select! {
             biased;
             _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
             file = incoming.receive(announced.length, exchange) => file?,
         };
-        let (verified, applied) = (file.clone(), engine.machine.applied_position());
-        let checking = engine.scope.blocking(move || -> io::Result<_> {
+        let (verified, applied) = (file.clone(), self.local.network.machine.applied_position());
+        let checking = self.local.network.scope.blocking(move || -> io::Result<_> {
             let meta = verified.verify()?;
             // The snapshot replaces the state only if it is newer.
             let replaced = applied.filter(|applied| Some(applied.index) < meta.last_log_id.map(|last| last.index));
@@ -234,19 +242,29 @@ impl RaftHandle {
             Refusal::ChecksumMismatch
         })?;
         if !has_own_state {
-            self.keep_lost_entries();
+            self.local.keep_lost_entries();
         }
-        self.check_leader(&own, announced.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
+        self.local.check_leader(&own, announced.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
         let snapshot = openraft::Snapshot { meta, snapshot: file };
         let installing = own.raft.install_full_snapshot(announced.vote.into(), snapshot).await;
         Ok(SnapshotAnswer { vote: installing.map_err(|_| Refusal::Stopping)?.vote.into() })
     }
 }
 
+/// Refuses a request whose leader lacks entries that are committed here, or if this node no longer takes part.
+fn check_append(
+    local: &LocalMember,
+    own: &OwnMember,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<(), Refusal> {
+    let entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+    local.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
+}
+
 /// Admits one incoming snapshot at a time, and cancels it when a newer one is announced. The sender of the earlier one
 /// is probably gone, and waiting for its timeout would delay this metadata node.
 #[derive(Debug)]
-pub(super) struct IncomingSnapshots {
+struct IncomingSnapshots {
     turn: Semaphore,
     newest: watch::Sender<AnnouncedSnapshot>,
 }

@@ -272,7 +272,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
         cluster.write(register(node)).await;
     }
     for node in cluster.nodes.values() {
-        let raft = &node.raft.raft();
+        let raft = &node.raft.local.raft();
         let applied = node.raft.state().applied;
         raft.trigger().snapshot().await.unwrap();
         let metrics = raft.metrics();
@@ -288,7 +288,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
     cluster.write(register(301)).await;
     cluster.wait_for_equal_states().await;
     assert_eq!(registered(cluster.node(late.0)), 301);
-    let installed = cluster.node(late.0).raft().metrics().borrow_watched().snapshot;
+    let installed = cluster.node(late.0).local.raft().metrics().borrow_watched().snapshot;
     assert!(installed.is_some(), "it came as a snapshot");
     // The node continues from the snapshot after another restart.
     let address = cluster.kill(late).await;
@@ -402,7 +402,7 @@ async fn a_disk_that_fails_ends_raft() {
 async fn only_metadata_nodes_speak_raft_and_only_for_themselves() {
     let cluster = Cluster::start(1).await;
     let vote = codec::VoteForm { term: 99, committed: false, node: 2.into() };
-    let ask = AskVote { to: cluster.node(1).member(), vote, last: None, transfer: true };
+    let ask = AskVote { to: cluster.node(1).local.member(), vote, last: None, transfer: true };
     let to = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
     for (role, name) in [(Role::Storage, "2"), (Role::Client, "somebody"), (Role::Metadata, "3")] {
         let world = World::production(name);

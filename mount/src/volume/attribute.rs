@@ -124,7 +124,7 @@ impl Volume {
         };
         if !is_local {
             let name = self.name(inode)?;
-            let set = |target| self.client.set_attributes(target, change, extended.clone());
+            let set = |target| self.client.tree().set_attributes(target, change, extended.clone());
             let mut outcome =
                 set(file.as_ref().map_or(FileTarget::Name(name.clone()), |file| FileTarget::Id(file.info.file))).await;
             if let (Err(ClientError::NotFound { .. }), Some(file)) = (&outcome, file)

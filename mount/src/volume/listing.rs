@@ -49,7 +49,7 @@ impl Volume {
             let (prefix, asked) = (self.path(&directory.inode), Instant::now());
             let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
             let request = ListLevel { after: Some(format!("{prefix}{after}")), prefix, limit };
-            let page = self.client.list_level_page(&request).await.map_err(errno)?;
+            let page = self.client.tree().list_level_page(&request).await.map_err(errno)?;
             let text = |entry: &ListEntry| entry.text().get(request.prefix.len()..).unwrap_or_default().to_owned();
             (directory.after, directory.asked) = (page.entries.last().filter(|_| page.more).map(text), asked);
             let entries =

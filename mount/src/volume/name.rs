@@ -17,7 +17,7 @@ impl Volume {
             return Ok(new);
         }
         let asked = Instant::now();
-        let entry = self.client.find(self.child_name(parent, name)?).await.map_err(errno)?;
+        let entry = self.client.tree().find(self.child_name(parent, name)?).await.map_err(errno)?;
         self.enter(parent, name, entry.as_ref(), asked).ok_or(Errno::ENOENT)
     }
 
@@ -44,7 +44,7 @@ impl Volume {
     pub(super) async fn refresh(&self, inode: &Inode, is_opening: bool) -> Result<Validity, Errno> {
         let _paths = self.renames.read().await;
         let asked = Instant::now();
-        let entry = self.client.find(self.name(inode)?).await.map_err(errno)?;
+        let entry = self.client.tree().find(self.name(inode)?).await.map_err(errno)?;
         Ok(inode.state.lock().handle_found(entry.as_ref(), asked, is_opening))
     }
 
@@ -70,7 +70,7 @@ impl Volume {
         attributes: FileAttributes,
     ) -> Result<Arc<Inode>, Errno> {
         let _paths = self.renames.read().await;
-        self.client.make_new_directory(self.child_name(parent, name)?, attributes).await.map_err(errno)?;
+        self.client.tree().make_new_directory(self.child_name(parent, name)?, attributes).await.map_err(errno)?;
         Ok(self.add(
             parent,
             name,
@@ -95,9 +95,9 @@ impl Volume {
         if !inode.new_files().is_empty() {
             return Err(Errno::ENOTEMPTY);
         } else if is_directory {
-            self.client.remove_directory(name, false).await.map_err(errno)?;
+            self.client.tree().remove_directory(name, false).await.map_err(errno)?;
         } else if !inode.state.lock().is_new() {
-            self.client.delete(FileTarget::Name(name)).await.map_err(errno)?;
+            self.client.tree().delete(FileTarget::Name(name)).await.map_err(errno)?;
         }
         inode.state.lock().is_unlinked = true;
         inode.detach();
@@ -123,7 +123,7 @@ impl Volume {
             return Err(Errno::ENOTEMPTY);
         }
         let (old, new) = (self.child_name(from.0, from.1)?, self.child_name(to.0, to.1)?);
-        self.client.rename(old, new, replaces).await.map_err(errno)?;
+        self.client.tree().rename(old, new, replaces).await.map_err(errno)?;
         replaced.inspect(|replaced| replaced.state.lock().is_unlinked = true);
         inode.attach(to.0, to.1);
         inode.mark_changed();

@@ -147,7 +147,7 @@ impl Volume {
         let known = inode.state.lock().file().cloned();
         let found = match known {
             Some(known) => self.find_latest(&known.info, name).await.map_err(errno)?,
-            None => match self.client.stat(FileTarget::Name(name)).await {
+            None => match self.client.tree().stat(FileTarget::Name(name)).await {
                 // The name is free again.
                 Err(ClientError::NotFound { .. }) => return Ok(()),
                 other => Some(other.map_err(errno)?),
@@ -168,12 +168,12 @@ impl Volume {
             Some(ListEntry::File(info)) if info.origin() == known.origin() => Some(info),
             _ => None,
         };
-        if let Some(info) = same_file(self.client.find(name).await?) {
+        if let Some(info) = same_file(self.client.tree().find(name).await?) {
             return Ok(Some(info));
         }
-        match self.client.stat(FileTarget::Id(known.file)).await {
+        match self.client.tree().stat(FileTarget::Id(known.file)).await {
             Err(ClientError::NotFound { .. }) => Ok(None),
-            moved => Ok(same_file(self.client.find(moved?.name).await?)),
+            moved => Ok(same_file(self.client.tree().find(moved?.name).await?)),
         }
     }
 
@@ -254,7 +254,7 @@ impl Volume {
 
     /// Returns true if storage nodes are full, and too few others are left for a write to the file `name`.
     async fn is_full(&self, name: &FileName) -> Result<bool, ClientError> {
-        let mut nodes = self.client.nodes().await?.storage;
+        let mut nodes = self.client.admin().nodes().await?.storage;
         let registered = Domains::count(&nodes.iter().map(|node| node.location.domains()).collect::<Vec<_>>());
         nodes.retain(|node| node.mode.stays() && node.health != Health::Dead);
         let with_room = nodes.iter().filter(|node| !node.load.is_some_and(|load| load.refuses_chunks));
@@ -262,11 +262,11 @@ impl Volume {
         if with_room.len() == nodes.len() {
             return Ok(false);
         }
-        let settings = self.client.settings().await?;
+        let settings = self.client.admin().settings().await?;
         let mut path = Some(name.as_str());
         let copies = loop {
             let Some(name) = path else { break settings.replication };
-            match self.client.replication(FileName::new(name)?).await {
+            match self.client.tree().replication(FileName::new(name)?).await {
                 Err(ClientError::NotFound { .. }) => path = name.rsplit_once('/').map(|(directory, _)| directory),
                 found => break found?.copies,
             }

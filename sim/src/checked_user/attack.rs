@@ -31,8 +31,8 @@ impl CheckedUser<'_> {
     /// Reads where a file is, and uses the tokens for other chunks and for writes. Every storage node must refuse that.
     pub async fn attack(&self, name: &FileName) -> Verdict {
         let (client, began) = (self.user.client(), Instant::now());
-        let Ok(info) = client.stat(FileTarget::Name(name.clone())).await else { return Ok(()) };
-        let Ok(page) = client.locate_page(info.file, info.file, GroupIndex(0)).await else { return Ok(()) };
+        let Ok(info) = client.tree().stat(FileTarget::Name(name.clone())).await else { return Ok(()) };
+        let Ok(page) = client.tree().locate_page(info.file, info.file, GroupIndex(0)).await else { return Ok(()) };
         let Some(group) = page.groups.first() else { return Ok(()) };
         let index = ChunkIndex(0);
         for (node, token) in page.addresses.iter().zip(page.tokens) {
@@ -62,7 +62,9 @@ impl CheckedUser<'_> {
 
     /// Opens an upload, and changes its placement. Every storage node must refuse that.
     pub async fn stretch_placement(&self, random: &mut Random) -> Verdict {
-        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().who_leads().await else { return Ok(()) };
+        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
+            return Ok(());
+        };
         let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
         let create = CreateFile {
             nonce: UploadNonce(random.number().into()),
@@ -109,7 +111,9 @@ impl CheckedUser<'_> {
     /// Stores small files without sending them: one whose copies are invented, and one with the id of another file. The
     /// metadata leader must refuse both.
     pub async fn invent_small_files(&self, random: &mut Random) -> Verdict {
-        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().who_leads().await else { return Ok(()) };
+        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
+            return Ok(());
+        };
         let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
         let create = CreateFile {
             nonce: UploadNonce(random.number().into()),

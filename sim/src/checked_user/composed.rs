@@ -136,7 +136,7 @@ impl CheckedUser<'_> {
     ) -> Result<Option<(FileInfo, Vec<u8>)>, AnyError> {
         let client = self.user.client();
         let reading = async {
-            let info = client.stat(FileTarget::Name(name.clone())).await?;
+            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
             let bytes = client.download(&info, &DownloadRequest::default())?.read_all().await?;
             Ok::<_, ClientError>((info, bytes))
         };
@@ -161,7 +161,7 @@ impl CheckedUser<'_> {
         let number = composed.draw_content(0).seed - FIRST_SEED;
         let to = FileName::new(format!("copies/{number}"))?;
         let began = Instant::now();
-        let copying = self.user.client().copy(FileTarget::Name(own.clone()), to.clone(), Replace::Never);
+        let copying = self.user.client().tree().copy(FileTarget::Name(own.clone()), to.clone(), Replace::Never);
         let outcome = match self.finish("copy", own, copying).await? {
             Ok(info) => {
                 let (_, content) = self.content(&FileInfo { name: own.clone(), ..info })?;
@@ -182,19 +182,20 @@ impl CheckedUser<'_> {
         let Some((copy, content)) = composed.copies.borrow_mut().pop_last() else { return Ok(()) };
         let client = self.user.client();
         let began = Instant::now();
-        let deletion = client.delete(FileTarget::Name(copy.clone()));
+        let deletion = client.tree().delete(FileTarget::Name(copy.clone()));
         if let Err(error) = self.finish("delete", &copy, deletion).await? {
             self.log("delete", &copy, began, Outcome::Unknown, error.to_string());
             return Ok(());
         }
-        let outcome = match self.finish("restore", &copy, client.restore(&copy, copy.clone(), Replace::Never)).await? {
-            Ok(info) => {
-                composed.copies.borrow_mut().insert(copy.clone(), content);
-                (Outcome::Done, format!("as file {}", info.file))
-            }
-            Err(error @ ClientError::NotFound { .. }) => return Err(wrong(&copy, error).into()),
-            Err(error) => (Outcome::Unknown, error.to_string()),
-        };
+        let outcome =
+            match self.finish("restore", &copy, client.tree().restore(&copy, copy.clone(), Replace::Never)).await? {
+                Ok(info) => {
+                    composed.copies.borrow_mut().insert(copy.clone(), content);
+                    (Outcome::Done, format!("as file {}", info.file))
+                }
+                Err(error @ ClientError::NotFound { .. }) => return Err(wrong(&copy, error).into()),
+                Err(error) => (Outcome::Unknown, error.to_string()),
+            };
         self.log("restore", &copy, began, outcome.0, outcome.1);
         Ok(())
     }

@@ -21,7 +21,7 @@ impl CheckedUser<'_> {
     pub async fn list(&self, prefix: &FileName, names: &[FileName]) -> Result<OperationResult, AnyError> {
         let all = async {
             let mut all = Vec::new();
-            let mut listing = self.user.client().list(prefix.as_str());
+            let mut listing = self.user.client().tree().list(prefix.as_str());
             while let Some(info) = listing.next().await? {
                 all.push(info);
             }
@@ -39,8 +39,12 @@ impl CheckedUser<'_> {
             let mut files = Vec::new();
             loop {
                 let (prefix, after) = (format!("{directory}/"), texts.last().cloned());
-                let page =
-                    self.user.client().list_level_page(&ListLevel { prefix, after, limit: PAGE_ENTRIES }).await?;
+                let page = self
+                    .user
+                    .client()
+                    .tree()
+                    .list_level_page(&ListLevel { prefix, after, limit: PAGE_ENTRIES })
+                    .await?;
                 for entry in page.entries {
                     texts.push(entry.text());
                     match entry {
@@ -77,7 +81,7 @@ impl CheckedUser<'_> {
             loop {
                 let after = uploads.last().map(|last| (last.name.clone(), last.file));
                 let request = ListUploads { prefix: prefix.to_string(), after, limit: PAGE_ENTRIES };
-                let page = self.user.client().list_uploads_page(&request).await?;
+                let page = self.user.client().tree().list_uploads_page(&request).await?;
                 uploads.extend(page.uploads);
                 if !page.more {
                     return Ok::<_, ClientError>(());

@@ -27,7 +27,7 @@ impl CheckedUser<'_> {
             files.push(self.shared.oracle.begin_move(from, to));
         }
         let since = self.shared.history.moment();
-        let moving = self.user.client().move_name(from.clone(), to.clone());
+        let moving = self.user.client().tree().move_name(from.clone(), to.clone());
         let moved = self.finish("move", from, moving).await?;
         let (outcome, message) = match &moved {
             Ok(MovedName::File(info)) => (Outcome::Done, format!("to {to}, file {}", info.file)),

@@ -46,7 +46,7 @@ impl CheckedUser<'_> {
         &self,
         changes: &[SettingChange],
     ) -> Result<Result<ClusterSettings, ClientError>, AnyError> {
-        let changing = self.user.client().change_settings(changes.to_vec());
+        let changing = self.user.client().admin().change_settings(changes.to_vec());
         let changed = self.finish("settings", &FileName::new("settings")?, changing).await?;
         let outcome = if changed.is_ok() { "done" } else { "refused" };
         self.shared.tally.operation("settings", outcome);
@@ -75,7 +75,7 @@ impl CheckedUser<'_> {
     pub async fn read_windows(&self) -> Result<Outcome, AnyError> {
         let name = recorded_name()?;
         let call = self.shared.history.invoke(self.number, &name, Operation::Read);
-        let outcome = match self.finish("settings", &name, self.user.client().settings()).await? {
+        let outcome = match self.finish("settings", &name, self.user.client().admin().settings()).await? {
             Ok(settings) => Outcome::Found(self.windows_of(&settings)?.0),
             Err(_) => Outcome::Unknown,
         };

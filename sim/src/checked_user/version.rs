@@ -16,7 +16,7 @@ impl CheckedUser<'_> {
     /// Looks up the id of a file and reads the file in two halves with a pause in between, like an interrupted reader.
     pub async fn read_in_halves(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
-            let stat = self.user.client().stat(FileTarget::Name(name.clone()));
+            let stat = self.user.client().tree().stat(FileTarget::Name(name.clone()));
             let read = match self.finish("read", name, stat).await? {
                 Ok(info) => self.read_halves(name, info, pause).await?,
                 Err(error) => Err(error),
@@ -34,7 +34,7 @@ impl CheckedUser<'_> {
     pub async fn read_with_pause(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let client = self.user.client();
-            let info = match client.stat(FileTarget::Name(name.clone())).await {
+            let info = match client.tree().stat(FileTarget::Name(name.clone())).await {
                 Ok(info) => info,
                 Err(error) => return self.found(Err(error)),
             };
@@ -69,7 +69,7 @@ impl CheckedUser<'_> {
             let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
             let client = self.user.client();
             let download = async {
-                let read = client.stat(FileTarget::Id(info.file)).await?;
+                let read = client.tree().stat(FileTarget::Id(info.file)).await?;
                 checker.read(client.download(&read, &request)?).await?;
                 Ok(read)
             };

@@ -243,7 +243,8 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     invariants.check(&nodes(&cluster), InspectionDepth::Changes, nothing, &tally).unwrap();
     cluster.start().await.unwrap();
     cluster.initialise(0, ClusterSettings::default()).await.unwrap();
-    let serves = async || user.client().status().await.ok().filter(|status| status.storage_alive == 3).map(drop);
+    let serves =
+        async || user.client().admin().status().await.ok().filter(|status| status.storage_alive == 3).map(drop);
     cluster.wait_for("a cluster that serves", serves).await.unwrap();
     invariants.check(&nodes(&cluster), InspectionDepth::Changes, nothing, &tally).unwrap();
 

@@ -38,7 +38,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     if sent > PACKETS_PER_SECOND_MAX * idle.as_secs().max(1) {
         return Err(Failure::liveness("an idle cluster is quiet", format!("{sent} packets in {idle:?}")).into());
     }
-    let last = users[0].client().status().await?;
+    let last = users[0].client().admin().status().await?;
     world.trace().record("status", format_args!("{}", leader(&last)));
     if (last.leader, last.term) != (first.leader, first.term) {
         let change = format!("{} at first, {} at the end", leader(&first), leader(&last));
@@ -60,7 +60,7 @@ fn leader(status: &ClusterSummary) -> String {
 
 /// Waits until all metadata nodes respond to the leader and all storage nodes are alive.
 async fn whole(cluster: &Cluster, user: &User) -> Result<ClusterSummary, ClusterError> {
-    let ask = async || user.client().status().await.ok().filter(is_whole);
+    let ask = async || user.client().admin().status().await.ok().filter(is_whole);
     cluster.wait_for("a cluster that is whole", ask).await
 }
 

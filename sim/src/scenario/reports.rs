@@ -37,7 +37,7 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     cluster.initialise(0, ClusterSettings::default()).await?;
     cluster
         .wait_for("a cluster that serves", async || {
-            let status = user.client().status().await.ok()?;
+            let status = user.client().admin().status().await.ok()?;
             (u64::from(status.storage_alive) == STORAGE_NODES).then_some(())
         })
         .await?;

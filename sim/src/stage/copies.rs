@@ -48,13 +48,19 @@ impl Stage<'_> {
     /// Returns the id of a file and the copies of each of its chunks.
     pub(super) async fn locate(&self, name: &str) -> Result<(FileId, Vec<ChunkCopies>), AnyError> {
         let client = self.observer();
-        let info = client.stat(FileTarget::Name(FileName::new(name)?)).await?;
+        let info = client.tree().stat(FileTarget::Name(FileName::new(name)?)).await?;
         let count = info.chunk_size.chunk_count(info.size);
         let mut chunks: Vec<ChunkCopies> = Vec::new();
         while (chunks.len() as u64) < count {
             let next = GroupIndex(u32::try_from(chunks.len())? / CHUNKS_PER_GROUP);
             chunks.extend(
-                client.locate_page(info.file, info.file, next).await?.groups.iter().flat_map(ChunkCopies::of_group),
+                client
+                    .tree()
+                    .locate_page(info.file, info.file, next)
+                    .await?
+                    .groups
+                    .iter()
+                    .flat_map(ChunkCopies::of_group),
             );
         }
         Ok((info.file, chunks))
@@ -63,7 +69,7 @@ impl Stage<'_> {
     /// Returns the copies of the first chunk of each file.
     pub(super) async fn locate_first(&self, files: &[FileId]) -> Result<Vec<ChunkCopies>, AnyError> {
         let located = stream::iter(files).map(async |file| {
-            let page = self.observer().locate_page(*file, *file, GroupIndex(0)).await?;
+            let page = self.observer().tree().locate_page(*file, *file, GroupIndex(0)).await?;
             page.groups.iter().flat_map(ChunkCopies::of_group).next().ok_or_else(|| AnyError::from("the file is empty"))
         });
         located.buffered(CONCURRENCY).try_collect().await
@@ -80,7 +86,7 @@ impl Stage<'_> {
 
     /// Returns the present version of a file.
     pub async fn present_version(&self, name: &str) -> FileInfo {
-        let found = async { Ok(self.observer().stat(FileTarget::Name(FileName::new(name)?)).await?) };
+        let found = async { Ok(self.observer().tree().stat(FileTarget::Name(FileName::new(name)?)).await?) };
         self.step(format_args!("{name} exists"), found).await
     }
 
@@ -139,7 +145,7 @@ impl Stage<'_> {
     pub async fn expect_settled(&self, prefix: &str, percent_max: usize) {
         let settled = async {
             let (mut files, mut moved) = (0, 0);
-            let mut listing = self.observer().list(format!("{prefix}/"));
+            let mut listing = self.observer().tree().list(format!("{prefix}/"));
             while let Some(info) = listing.next().await? {
                 files += 1;
                 moved += usize::from(!self.is_settled(info.name.as_str()).await?);

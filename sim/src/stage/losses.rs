@@ -27,7 +27,7 @@ impl Stage<'_> {
             })
             .await?;
             let mut files = Vec::new();
-            let counted = self.observer().count_copies(None, |file| files.push(file)).await?.unavailable;
+            let counted = self.observer().admin().count_copies(None, |file| files.push(file)).await?.unavailable;
             files.retain(|file| file.totals.unavailable > 0);
             let are_named = files.iter().map(|file| file.name.as_str()).eq(names.iter().copied());
             require(counted == chunks && are_named, || format!("fsck counts {counted} in {files:?}"))
@@ -39,7 +39,7 @@ impl Stage<'_> {
     pub async fn expect_bad_copy(&self, name: &str, chunk: u32) {
         let is_explained = async {
             let (content, index) = (self.locate(name).await?.0, ChunkIndex(chunk));
-            let why = self.observer().explain(vec![ExplainChunks { content, first: index, last: index }]).await?;
+            let why = self.observer().admin().explain(vec![ExplainChunks { content, first: index, last: index }]).await?;
             let is_bad = why.as_ref().is_some_and(|why| {
                 (why.live, why.waits, why.nodes[0].0) == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
             });
@@ -51,7 +51,7 @@ impl Stage<'_> {
     /// Waits until exactly these storage nodes have not compared their chunks with the metadata since their start.
     pub async fn expect_unchecked(&self, ids: &[u64]) {
         let are_listed = async || {
-            let nodes = self.observer().nodes().await.ok()?.storage;
+            let nodes = self.observer().admin().nodes().await.ok()?.storage;
             let unchecked = nodes.iter().filter(|node| node.load.is_none_or(|load| load.is_unchecked));
             unchecked.map(|node| node.address.node.0).eq(ids.iter().copied()).then_some(())
         };

@@ -88,7 +88,7 @@ impl Stage<'_> {
 
     /// Returns what the leader reports about a storage node.
     async fn report_of(&self, node: NodeName) -> Option<StorageNodeInfo> {
-        let nodes = self.observer().nodes().await.ok()?;
+        let nodes = self.observer().admin().nodes().await.ok()?;
         nodes.storage.into_iter().find(|info| info.address.node == node.id)
     }
 
@@ -101,7 +101,7 @@ impl Stage<'_> {
     /// Requires that the cluster settings have these values.
     pub async fn expect_settings(&self, values: &[(SettingKey, u64)]) {
         let are_set = async {
-            let settings = self.observer().settings().await?;
+            let settings = self.observer().admin().settings().await?;
             require(values.iter().all(|(key, value)| settings.get(*key) == *value), || format!("{settings:?}"))
         };
         self.step(format_args!("the settings are {values:?}"), are_set).await;
@@ -131,7 +131,7 @@ impl Stage<'_> {
     /// Returns the summary of the cluster.
     pub(super) async fn summary(&self) -> Result<ClusterSummary, AnyError> {
         let late = |_| Failure::correctness(STEPS_SUCCEED, format!("no summary within {SUMMARY_WAIT:?}"));
-        Ok(timeout(SUMMARY_WAIT, self.observer().status()).await.map_err(late)??)
+        Ok(timeout(SUMMARY_WAIT, self.observer().admin().status()).await.map_err(late)??)
     }
 
     /// Waits until the leader's log no longer contains the entries that a follower lacks. Then the follower needs a

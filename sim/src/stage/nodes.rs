@@ -94,6 +94,6 @@ impl Stage<'_> {
 
     /// Returns the current metadata leader, if there is one.
     pub(super) async fn current_leader(&self) -> Option<NodeName> {
-        Some(NodeName::metadata(self.observer().status().await.ok()?.leader.node))
+        Some(NodeName::metadata(self.observer().admin().status().await.ok()?.leader.node))
     }
 }

@@ -250,7 +250,7 @@ impl<'s> Stage<'s> {
     /// Requires that a listing of the files that begin with `prefix` returns exactly `names`.
     pub async fn expect_listed(&self, prefix: &str, names: &[&str]) {
         let listed = async {
-            let mut listing = self.user.user.client().list(prefix);
+            let mut listing = self.user.user.client().tree().list(prefix);
             let mut listed = Vec::new();
             while let Some(info) = listing.next().await? {
                 listed.push(info.name.as_str().to_owned());

@@ -11,7 +11,7 @@ impl Stage<'_> {
     pub async fn set_mode(&self, node: Nodes, mode: NodeMode) -> Nodes {
         let set = async {
             let node = self.find(node).await?[0];
-            self.observer().set_node_mode(node.id, mode).await?;
+            self.observer().admin().set_node_mode(node.id, mode).await?;
             Ok(node.into())
         };
         self.step(format_args!("set {node:?} to {mode}"), set).await
@@ -33,7 +33,7 @@ impl Stage<'_> {
     pub async fn copy(&self, from: &str, to: &str) {
         let copied = async {
             let from = FileTarget::Name(FileName::new(from)?);
-            Ok(self.observer().copy(from, FileName::new(to)?, Replace::Any).await?)
+            Ok(self.observer().tree().copy(from, FileName::new(to)?, Replace::Any).await?)
         };
         self.step(format_args!("copy {from} to {to}"), copied).await;
     }
@@ -42,7 +42,7 @@ impl Stage<'_> {
     pub async fn expect_at_risk(&self, names: &[&str]) {
         let are_listed = async || {
             let mut listed = Vec::new();
-            self.observer().count_copies(None, |file| listed.push(file.name.to_string())).await.ok()?;
+            self.observer().admin().count_copies(None, |file| listed.push(file.name.to_string())).await.ok()?;
             (listed == names).then_some(())
         };
         self.step(format_args!("{names:?} lack copies"), eventually(are_listed)).await;
@@ -68,14 +68,14 @@ impl Stage<'_> {
 
     /// Changes the number of copies of a file or directory.
     pub async fn set_replication(&self, name: &str, copies: u8) {
-        let set = async { Ok(self.observer().set_replication(FileName::new(name)?, Some(copies)).await?) };
+        let set = async { Ok(self.observer().tree().set_replication(FileName::new(name)?, Some(copies)).await?) };
         self.step(format_args!("{name} gets {copies} copies"), set).await;
     }
 
     /// Waits until the numbers of chunks on the disks of all storage nodes, in their order, are right.
     pub async fn expect_chunks(&self, words: &str, are_right: impl Fn(&[u64]) -> bool) {
         let are_stored = async || {
-            let nodes = self.observer().nodes().await.ok()?.storage;
+            let nodes = self.observer().admin().nodes().await.ok()?.storage;
             let chunks: Vec<u64> = nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
             are_right(&chunks).then_some(())
         };
@@ -85,7 +85,7 @@ impl Stage<'_> {
     /// Waits until there are events with these texts, in this order.
     pub async fn expect_events(&self, texts: &[&str]) {
         let are_listed = async || {
-            let mut events = self.observer().events(0).await.ok()?.into_iter();
+            let mut events = self.observer().admin().events(0).await.ok()?.into_iter();
             texts.iter().all(|text| events.any(|(_, event)| event.text.contains(text))).then_some(())
         };
         self.step(format_args!("the events {texts:?}"), eventually(are_listed)).await;

@@ -45,7 +45,7 @@ impl Stage<'_> {
 
     /// Returns the storage nodes that the leader reports as dead.
     async fn dead(&self) -> Result<Vec<NodeId>, AnyError> {
-        let nodes = self.observer().nodes().await?;
+        let nodes = self.observer().admin().nodes().await?;
         let dead = nodes.storage.iter().filter(|node| node.health == Health::Dead);
         Ok(dead.map(|node| node.address.node).collect())
     }
@@ -69,7 +69,7 @@ impl Stage<'_> {
                 stopped.map(|member| member.id()).collect()
             };
             let mut files = Vec::new();
-            let mut listing = self.observer().list(prefix);
+            let mut listing = self.observer().tree().list(prefix);
             while let Some(info) = listing.next().await? {
                 files.push(info.file);
             }

@@ -40,7 +40,7 @@ impl<'s> Stage<'s> {
     /// Requires that a drain cannot end because of exactly these files, which need too many copies.
     pub async fn expect_oversized(&self, node: Nodes, names: &[&str]) {
         let are_named = async {
-            let progress = self.observer().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
+            let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
             let named: Vec<&str> = progress.oversized.keys().map(|(_, name)| name.as_str()).collect();
             require(named == names, || format!("it names {named:?}"))
         };
@@ -53,7 +53,7 @@ impl<'s> Stage<'s> {
         let asked = async {
             let nodes = self.find(nodes).await?;
             let ended =
-                join_all(nodes.iter().map(|node| self.observer().begin_maintenance(node.id, MAINTENANCE))).await;
+                join_all(nodes.iter().map(|node| self.observer().admin().begin_maintenance(node.id, MAINTENANCE))).await;
             let errors: Vec<String> = ended.into_iter().filter_map(|ended| Some(ended.err()?.to_string())).collect();
             let are_expected = errors.iter().all(|error| words.is_some_and(|words| error.contains(words)));
             let granted = nodes.len() - errors.len();

@@ -52,11 +52,13 @@ async fn hung_follower(stage: &Stage<'_>) {
     expect_hung_disk(stage).await;
 }
 
-/// The promise `status-is-honest` judges this.
+/// The promise `status-is-honest` judges this after each step.
 async fn stuck_log(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
-    stage.wait(seconds(60)).await;
+    for _ in 0..6 {
+        stage.wait(seconds(10)).await;
+    }
 }
 
 async fn slow_disks(stage: &Stage<'_>) {

@@ -84,7 +84,7 @@ impl KnownDefects {
         if self.0.borrow().values().all(|times| times.ask_at > now) {
             return Ok(());
         }
-        let summary = timeout(SUMMARY_WAIT, client.status()).await.ok().and_then(Result::ok);
+        let summary = timeout(SUMMARY_WAIT, client.admin().status()).await.ok().and_then(Result::ok);
         for (defect, times) in self.0.borrow_mut().iter_mut().filter(|(_, times)| times.ask_at <= now) {
             let is_healthy = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
             let healthy_since = is_healthy.then(|| times.healthy_since.unwrap_or(now));

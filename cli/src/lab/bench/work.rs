@@ -266,7 +266,7 @@ impl Bench {
             }
             Task::Stat => {
                 let stat = async |number: u64| {
-                    self.client.stat(FileTarget::Name(self.name("empty", number % empty)?)).await?;
+                    self.client.tree().stat(FileTarget::Name(self.name("empty", number % empty)?)).await?;
                     Ok(0)
                 };
                 self.repeat(many, u64::MAX, stat).await
@@ -274,14 +274,14 @@ impl Bench {
             Task::List => {
                 // Only the first page of names is requested.
                 let list = async |_| {
-                    self.client.list(format!("{}{}/", self.prefix, self.round.get())).next().await?;
+                    self.client.tree().list(format!("{}{}/", self.prefix, self.round.get())).next().await?;
                     Ok(0)
                 };
                 self.repeat(many, u64::MAX, list).await
             }
             Task::Delete => {
                 let delete = async |number| {
-                    self.client.delete(FileTarget::Name(self.name("empty", number)?)).await?;
+                    self.client.tree().delete(FileTarget::Name(self.name("empty", number)?)).await?;
                     Ok(0)
                 };
                 self.repeat(many, self.empty_files.get(), delete).await
@@ -301,7 +301,7 @@ impl Bench {
 
     /// Deletes all files of the benchmark. Does not cancel interrupted uploads.
     pub async fn clean_up(&self) -> Result<(), Failure> {
-        let removal = self.client.delete_all(self.prefix.clone(), |_, _| {}).await;
+        let removal = self.client.tree().delete_all(self.prefix.clone(), |_, _| {}).await;
         match removal {
             Removal { stopped: Some(error), .. } => Err(error.into()),
             Removal { failed: 0, .. } => Ok(()),

@@ -67,7 +67,7 @@ impl<'a> Experiments<'a> {
     }
 
     pub async fn leader(&self) -> Result<NodeName, Failure> {
-        Ok(NodeName::metadata(self.client.status().await?.leader.node))
+        Ok(NodeName::metadata(self.client.admin().status().await?.leader.node))
     }
 
     /// Refuses a fault of `node` unless the cluster can do without it. With `None`, checks what all storage nodes need.
@@ -76,7 +76,7 @@ impl<'a> Experiments<'a> {
             return Err(no_such_node(node));
         }
         self.check_running()?;
-        let status = self.client.status().await?;
+        let status = self.client.admin().status().await?;
         if !is_whole(&status) {
             return refuse("a node is not alive or not in service".to_owned(), "see `dfs-cli status`");
         }
@@ -91,7 +91,7 @@ impl<'a> Experiments<'a> {
                 "use three nodes of each role, and several copies",
             );
         }
-        if self.client.count_copies(None, drop).await?.unavailable > 0 {
+        if self.client.admin().count_copies(None, drop).await?.unavailable > 0 {
             return refuse("some files are unavailable already".to_owned(), "see `dfs-cli fsck`");
         }
         match node {
@@ -116,7 +116,7 @@ impl<'a> Experiments<'a> {
         if node.role == Role::Metadata {
             return Ok(());
         }
-        match self.client.count_copies(Some(node.id), drop).await?.unavailable {
+        match self.client.admin().count_copies(Some(node.id), drop).await?.unavailable {
             0 => Ok(()),
             only => refuse(
                 format!("{node} has the only copy of {}", count(only, "chunk", "chunks")),
@@ -148,7 +148,7 @@ impl<'a> Experiments<'a> {
         (fault, node): (Fault, NodeName),
         time: Option<Duration>,
     ) -> Result<(), Failure> {
-        let (status, failed) = (self.client.status().await?, self.workload.failed());
+        let (status, failed) = (self.client.admin().status().await?, self.workload.failed());
         let was_leader = node == NodeName::metadata(status.leader.node);
         let result = FaultResult {
             step,
@@ -170,7 +170,7 @@ impl<'a> Experiments<'a> {
     async fn follow(&self, watch: &mut Watch, time: Option<Duration>) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
         let has_spare = node.role == Role::Storage && watch.status.storage_nodes > watch.status.replication.into();
-        let dead_after = self.client.settings().await?.dead_after();
+        let dead_after = self.client.admin().settings().await?.dead_after();
         watch.began = Instant::now();
         self.inject(watch).await?;
         let hold = time.or(match fault {
@@ -226,7 +226,7 @@ impl<'a> Experiments<'a> {
     async fn look(&self, watch: &mut Watch) -> Result<(), Failure> {
         sleep(POLL).await;
         self.check_running()?;
-        let (status, node) = (self.client.status().await?, watch.result.node);
+        let (status, node) = (self.client.admin().status().await?, watch.result.node);
         if trouble(&status, node) > trouble(&watch.status, node)
             || watch.result.was_leader && status.leader.node != node.id
         {
@@ -242,7 +242,7 @@ impl<'a> Experiments<'a> {
 
     async fn look_for_copies(&self, watch: &mut Watch) {
         if watch.result.replicated.is_none()
-            && self.client.count_copies(None, drop).await.is_ok_and(|totals| totals.under_replicated == 0)
+            && self.client.admin().count_copies(None, drop).await.is_ok_and(|totals| totals.under_replicated == 0)
         {
             watch.result.replicated = Some(watch.began.elapsed());
         }
@@ -274,7 +274,7 @@ impl<'a> Experiments<'a> {
         let node = watch.result.node;
         for _ in 0..UPLOADS_MAX {
             let (file, content) = self.workload.upload_unique().await?;
-            let page = self.client.locate_page(file.file, file.file, GroupIndex(0)).await?;
+            let page = self.client.tree().locate_page(file.file, file.file, GroupIndex(0)).await?;
             if page.groups.iter().flat_map(|group| &group.holders).all(|holder| holder.node != node.id) {
                 continue;
             }
@@ -283,7 +283,8 @@ impl<'a> Experiments<'a> {
             while watch.began.elapsed() < RECOVERY {
                 self.client.verify(&file, &Verification::default()).await?;
                 sleep(POLL).await;
-                let receipts = self.client.receipts(ReceiptFilter::Chunk(file.file, GroupIndex(0).chunk(0)), 8).await?;
+                let receipts =
+                    self.client.admin().receipts(ReceiptFilter::Chunk(file.file, GroupIndex(0).chunk(0)), 8).await?;
                 if receipts.iter().any(|receipt| receipt.change == CopyChange::Damaged) {
                     watch.result.detected = Some(watch.began.elapsed());
                     return Ok(());

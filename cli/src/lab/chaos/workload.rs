@@ -149,7 +149,7 @@ impl Workload {
     }
 
     async fn delete(&self, name: &str) -> Result<(), ClientError> {
-        match self.client.delete(FileTarget::Name(FileName::new(name)?)).await {
+        match self.client.tree().delete(FileTarget::Name(FileName::new(name)?)).await {
             Err(ClientError::NotFound { .. }) => self.check(name).await,
             outcome => self.changed(name, None, outcome).map(drop),
         }
@@ -195,7 +195,10 @@ impl Workload {
         }
         let totals = self.totals.take();
         if totals.lost.is_empty() && totals.unchecked.is_none() {
-            self.client.delete_all(&self.prefix, |entry, error| note(format_args!("{}: {error}", entry.text()))).await;
+            self.client
+                .tree()
+                .delete_all(&self.prefix, |entry, error| note(format_args!("{}: {error}", entry.text())))
+                .await;
         }
         totals
     }

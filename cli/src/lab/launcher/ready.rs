@@ -43,7 +43,7 @@ impl Launcher {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
                 on_failure(name, failed(Exit::Failure, name, "ended while it was starting".to_owned()))?;
             }
-            let late = match timeout(REQUEST_TIMEOUT, client.nodes()).await {
+            let late = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
                 Ok(Ok(nodes)) => not_ready(&names, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
                 _ => names.iter().map(|name| (*name, NO_LEADER)).collect(),
             };

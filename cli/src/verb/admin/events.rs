@@ -47,7 +47,7 @@ impl EventsArgs {
             async |_, client| {
                 let (mut first, mut limit) = (0, self.last);
                 loop {
-                    let mut events = match client.events(first).await {
+                    let mut events = match client.admin().events(first).await {
                         Err(error) if first > 0 && error.kind() == ErrorKind::Unavailable => Vec::new(),
                         events => events?,
                     };

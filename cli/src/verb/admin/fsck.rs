@@ -49,8 +49,8 @@ impl FsckArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 // In this order, a node that finishes its check meanwhile is still named.
-                let unchecked = unchecked(&client.nodes().await?.storage);
-                Ok((unchecked, client.count_copies(None, add).await?))
+                let unchecked = unchecked(&client.admin().nodes().await?.storage);
+                Ok((unchecked, client.admin().count_copies(None, add).await?))
             },
         )?;
         show(self.json, || json(totals, &files, &unchecked), || text(totals, &files, &unchecked))?;

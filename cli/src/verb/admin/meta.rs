@@ -81,7 +81,7 @@ impl MetaArgs {
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
-                        client.add_metadata_node(NodeAddress { node: node.id, address }).await?;
+                        client.admin().add_metadata_node(NodeAddress { node: node.id, address }).await?;
                         note(format_args!("{node} is joining; `dfs-cli status` shows when it has caught up"));
                         Ok(())
                     },
@@ -92,11 +92,11 @@ impl MetaArgs {
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
-                        let nodes = client.nodes().await?;
+                        let nodes = client.admin().nodes().await?;
                         if !nodes.metadata.iter().any(|known| known.address.node == node.id) {
                             return Err(super::nodes::no_such_node(node));
                         }
-                        client.remove_metadata_node(node.id).await?;
+                        client.admin().remove_metadata_node(node.id).await?;
                         note(format_args!("removed {node}; stop its process"));
                         Ok(())
                     },

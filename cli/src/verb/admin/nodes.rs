@@ -64,7 +64,7 @@ impl NodesArgs {
         run_with_client(
             |world| self.cluster.looking_client(world),
             async |_, client| {
-                let nodes = match client.nodes().await {
+                let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
                         let show = |known: &Leaderless| show(self.json, || known.json(), || known.table());

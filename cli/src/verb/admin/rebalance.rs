@@ -44,7 +44,7 @@ impl RebalanceArgs {
                     follow(client).await?;
                 }
                 let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
-                for node in client.nodes().await?.storage {
+                for node in client.admin().nodes().await?.storage {
                     let Some(load) = node.load else { continue };
                     let (name, state) = (NodeName::storage(node.address.node), super::nodes::state(&node));
                     table.row([&name, &node.location, &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
@@ -59,7 +59,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
     let mut printed = None;
     loop {
         sleep(INTERVAL).await;
-        let balance = client.status().await?.repair.balance;
+        let balance = client.admin().status().await?.repair.balance;
         if balance.state == BalanceState::Off {
             return Err(Failure::new(Exit::Refused, "rebalancing is off")
                 .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
@@ -68,7 +68,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
             note(progress(balance));
         }
         if balance.state == BalanceState::Balanced {
-            return match client.count_copies(None, drop).await?.misplaced {
+            return match client.admin().count_copies(None, drop).await?.misplaced {
                 0 => Ok(()),
                 chunks => Err(Failure::new(
                     Exit::Incomplete,

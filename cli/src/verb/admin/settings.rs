@@ -72,7 +72,7 @@ impl SettingsArgs {
             SettingsVerb::Show { json, cluster } => run_with_client(
                 |world| cluster.client(world),
                 async |_, client| {
-                    let settings = client.settings().await?;
+                    let settings = client.admin().settings().await?;
                     show(json, || settings_json(&settings), || screen(&settings))
                 },
             ),
@@ -86,7 +86,7 @@ impl SettingsArgs {
                         {
                             crate::verb::file::replication::check_zones(client, copies.value).await?;
                         }
-                        let settings = client.change_settings(changes.clone()).await?;
+                        let settings = client.admin().change_settings(changes.clone()).await?;
                         for SettingChange { key, .. } in changes.iter().filter(|_| !quiet) {
                             note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));
                         }

@@ -49,17 +49,17 @@ impl StatusArgs {
             |world| self.cluster.looking_client(world),
             async |world, client| {
                 if self.actors {
-                    return match client.nodes().await {
+                    return match client.admin().nodes().await {
                         Ok(nodes) => self.show_actors(&node_report::fetch_all(client, &nodes).await),
                         Err(error) => {
                             Err(leaderless::explain(client, error, |known| self.show_actors(&known.members)).await)
                         }
                     };
                 }
-                match client.status().await {
+                match client.admin().status().await {
                     Ok(summary) => {
                         warn_of_expiry(client, world.wall_clock.now()).await;
-                        let listen_ms = client.settings().await?.dead_after_ms;
+                        let listen_ms = client.admin().settings().await?.dead_after_ms;
                         show(self.json, || json(&summary), || screen(&summary, listen_ms))
                     }
                     Err(error) => {
@@ -79,12 +79,12 @@ impl StatusArgs {
 
 /// Warns if the authority or the certificate of a node expires soon. Nodes that do not respond are left out.
 async fn warn_of_expiry(client: &Client, now: WallTime) {
-    if let Some(warning) = authority_warning(client.authority_expires(), now) {
+    if let Some(warning) = authority_warning(client.admin().authority_expires(), now) {
         note(format_args!("warning: {warning}"));
     }
-    let Ok(nodes) = client.nodes().await else { return };
+    let Ok(nodes) = client.admin().nodes().await else { return };
     let describe = async |node: &MetadataNodeInfo| {
-        let description = client.describe_node(node.address.address, Role::Metadata).await.ok()?;
+        let description = client.admin().describe_node(node.address.address, Role::Metadata).await.ok()?;
         Some((description.certificate_expires, NodeName::metadata(node.address.node)))
     };
     let metadata = join_all(nodes.metadata.iter().filter(|node| node.responds()).map(describe)).await;

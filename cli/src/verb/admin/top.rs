@@ -70,7 +70,8 @@ fn draw(text: &str) -> Result<(), Failure> {
 }
 
 async fn screen(client: &Client, samples: &mut Samples) -> Result<String, ClientError> {
-    let (summary, known, settings) = tokio::try_join!(client.status(), client.nodes(), client.settings())?;
+    let (summary, known, settings) =
+        tokio::try_join!(client.admin().status(), client.admin().nodes(), client.admin().settings())?;
     let roles = known.metadata.iter().map(|node| nodes::role(node).to_owned());
     let states = roles.chain(known.storage.iter().map(nodes::state));
     let mut table = Table::new(["NODE", ">CPU", ">MEMORY", ">IN/S", ">OUT/S", ">REQ/S", ">FSYNC/S", "STATE"]);

@@ -68,7 +68,7 @@ impl WhyArgs {
             && let (Ok(file), Ok(index)) = (file.parse(), index.parse())
         {
             let range = ExplainChunks { content: FileId(file), first: ChunkIndex(index), last: ChunkIndex(index) };
-            let found = client.explain(vec![range]).await?;
+            let found = client.admin().explain(vec![range]).await?;
             return chunk(
                 client,
                 &found.ok_or_else(|| Failure::new(Exit::NotFound, format_args!("there is no chunk {subject}")))?,
@@ -81,7 +81,7 @@ impl WhyArgs {
 }
 
 async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
-    let info = client.stat(FileTarget::Name(name)).await?;
+    let info = client.tree().stat(FileTarget::Name(name)).await?;
     let range = |extent: &Extent| {
         let index =
             |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
@@ -91,8 +91,8 @@ async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
             last: index(extent.from + extent.length - 1),
         }
     };
-    let ranges = client.extents(info.file).await?.extents.iter().map(range).collect();
-    let Some(worst) = client.explain(ranges).await? else {
+    let ranges = client.tree().extents(info.file).await?.extents.iter().map(range).collect();
+    let Some(worst) = client.admin().explain(ranges).await? else {
         let what = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(vec![("file", format!("{} is {what}, and needs no storage node", info.name))]);
     };
@@ -101,7 +101,7 @@ async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
 }
 
 async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<Answer, Failure> {
-    let known = client.nodes().await?.storage;
+    let known = client.admin().nodes().await?.storage;
     let mut table = Table::new([""; 4]).without_heading();
     for (verdict, id) in told.nodes.iter().take(NODES_MAX) {
         let Some(node) = known.iter().find(|node| node.address.node == *id) else { continue };
@@ -163,15 +163,15 @@ pub fn way_out(why: WaitReason) -> &'static str {
 }
 
 async fn node(client: &Client, name: NodeName) -> Result<Answer, Failure> {
-    let (info, summary) = (nodes::mode::find(client, name).await?, client.status().await?);
+    let (info, summary) = (nodes::mode::find(client, name).await?, client.admin().status().await?);
     let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
     let state = troubled.map_or_else(|| nodes::state(&info), |node| status::condition(node, summary.cluster_time));
     let disk = info.load.map(|load| {
         format!("{} full; {} since its start", rebalance::fill(&load), count(load.disk_errors, "error", "errors"))
     });
-    let left = client.count_copies(Some(name.id), drop).await?;
+    let left = client.admin().count_copies(Some(name.id), drop).await?;
     let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
-    let all = client.events(0).await?;
+    let all = client.admin().events(0).await?;
     let events: Vec<String> =
         all.iter().filter(|(_, event)| event.node == Some(name.id)).map(|(_, event)| events::line(event)).collect();
     Ok(vec![
@@ -203,7 +203,8 @@ fn next_for(info: &StorageNodeInfo, name: NodeName, left: ChunkTotals) -> String
 }
 
 async fn receipts(client: &Client, filter: ReceiptFilter) -> Result<String, Failure> {
-    let (receipts, now) = (client.receipts(filter, HISTORY_MAX).await?, client.status().await?.cluster_time);
+    let (receipts, now) =
+        (client.admin().receipts(filter, HISTORY_MAX).await?, client.admin().status().await?.cluster_time);
     let lines =
         receipts.iter().rev().map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt)));
     Ok(lines.collect::<Vec<_>>().join("\n"))

@@ -57,12 +57,12 @@ impl CopyArgs {
     async fn copy(&self, client: &Client) -> Result<String, ClientError> {
         let CopyArgs { from, to, .. } = self;
         let replace = if self.overwrite { Replace::Any } else { Replace::Never };
-        let missing = match client.copy(FileTarget::Name(from.clone()), to.clone(), replace).await {
+        let missing = match client.tree().copy(FileTarget::Name(from.clone()), to.clone(), replace).await {
             Ok(file) => return Ok(format!("copied {from} to {to}: {}", ByteCount(file.size))),
             Err(error @ ClientError::NotFound { .. }) => error,
             Err(error) => return Err(error),
         };
-        let copied = client.copy_directory(from, to, replace).await?;
+        let copied = client.tree().copy_directory(from, to, replace).await?;
         if copied.files + copied.directories == 0 {
             return Err(missing);
         }

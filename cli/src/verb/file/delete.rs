@@ -63,7 +63,7 @@ impl DeleteArgs {
                     Target { recursive: Some(prefix), .. } => self.delete_all(world, client, prefix).await?,
                     Target { name, id, .. } => {
                         let by_id = || FileTarget::Id(id.unwrap_or_default());
-                        let file = client.delete(name.clone().map_or_else(by_id, FileTarget::Name)).await?;
+                        let file = client.tree().delete(name.clone().map_or_else(by_id, FileTarget::Name)).await?;
                         format!("deleted {} (id {})", file.name, file.file)
                     }
                 };
@@ -78,7 +78,7 @@ impl DeleteArgs {
     async fn delete_all(&self, world: &World, client: &Client, prefix: &str) -> Result<String, Failure> {
         if !self.yes {
             let mut found = Removal::default();
-            let mut listing = client.list(prefix);
+            let mut listing = client.tree().list(prefix);
             while let Some(entry) = listing.next_entry().await? {
                 found.add(&entry);
             }
@@ -87,7 +87,7 @@ impl DeleteArgs {
             }
         }
         let mut failed = failure_notes("not deleted");
-        summary(prefix, client.delete_all(prefix, |entry, error| failed(&entry.text(), error)).await)
+        summary(prefix, client.tree().delete_all(prefix, |entry, error| failed(&entry.text(), error)).await)
     }
 }
 

@@ -57,7 +57,7 @@ impl MakeDirectoryArgs {
         run_with_client(
             |world| common.cluster.client(world),
             async |world, client| {
-                let made = client.make_directory(name.clone(), world.wall_clock.now()).await;
+                let made = client.tree().make_directory(name.clone(), world.wall_clock.now()).await;
                 made.map_err(|error| explain(error, &name))?;
                 common.report(format_args!("created {name}/"));
                 Ok(())
@@ -72,7 +72,7 @@ impl RemoveDirectoryArgs {
         run_with_client(
             |world| common.cluster.client(world),
             async |_, client| {
-                let removed = client.remove_directory(name.clone(), false).await;
+                let removed = client.tree().remove_directory(name.clone(), false).await;
                 removed.map_err(|error| explain(error, &name))?;
                 common.report(format_args!("removed {name}/"));
                 Ok(())

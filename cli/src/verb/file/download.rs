@@ -13,8 +13,8 @@ use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::{ArgGroup, Args};
-use dfs_client::client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_client::{Client, DownloadRequest, FileReader, Progress};
+use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::time::FileTime;
@@ -136,7 +136,7 @@ impl Download<'_> {
         // The last component of a valid name has no slash and is not `..`, so the file stays in the current directory.
         let out = arguments.out.as_deref().unwrap_or(Path::new(name.base()));
         let out = (!arguments.verify_only && !arguments.writes_to_stdout()).then_some(out);
-        let found = self.client.stat(FileTarget::Name(name.clone())).await.map_err(Failure::from);
+        let found = self.client.tree().stat(FileTarget::Name(name.clone())).await.map_err(Failure::from);
         let result = match &found {
             Ok(file) => self.fetch(file, out, &progress).await,
             Err(failure) => Err(failure.clone()),

@@ -84,7 +84,7 @@ impl ListArgs {
         let files = async |after: Option<&Vec<u8>>, limit| {
             let (prefix, after) = (self.prefix.clone(), after.cloned());
             let request = ListDeleted { prefix, whole_name: false, after, limit };
-            let DeletedPage { files, next } = client.list_deleted_page(&request).await?;
+            let DeletedPage { files, next } = client.tree().list_deleted_page(&request).await?;
             Ok((files, next))
         };
         let format = Format {
@@ -101,8 +101,8 @@ impl ListArgs {
         let entries = async |after: Option<&String>, limit| {
             let after = after.cloned();
             let EntryPage { mut entries, more } = match self.delimiter {
-                Some(_) => client.list_level_page(&ListLevel { prefix: prefix(), after, limit }).await?,
-                None => client.list_page(&ListFiles { prefix: prefix(), after, limit }).await?,
+                Some(_) => client.tree().list_level_page(&ListLevel { prefix: prefix(), after, limit }).await?,
+                None => client.tree().list_page(&ListFiles { prefix: prefix(), after, limit }).await?,
             };
             let next = entries.last().filter(|_| more).map(ListEntry::text);
             if self.delimiter.is_none() {
@@ -116,7 +116,7 @@ impl ListArgs {
         if self.all {
             let uploads = async |after: Option<&(FileName, FileId)>, limit| {
                 let request = ListUploads { prefix: prefix(), after: after.cloned(), limit };
-                let UploadList { uploads, more } = client.list_uploads_page(&request).await?;
+                let UploadList { uploads, more } = client.tree().list_uploads_page(&request).await?;
                 let next = uploads.last().filter(|_| more).map(|upload| (upload.name.clone(), upload.file));
                 Ok((uploads, next))
             };

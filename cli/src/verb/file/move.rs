@@ -40,7 +40,7 @@ impl MoveArgs {
         run_with_client(
             |world| cluster.client(world),
             async |_, client| {
-                let moved = client.move_name(from.clone(), to.clone()).await;
+                let moved = client.tree().move_name(from.clone(), to.clone()).await;
                 let moved = moved.map_err(|error| explain(error, &from, &to))?;
                 let slash = if matches!(moved, MovedName::Directory) { "/" } else { "" };
                 if !quiet {

@@ -50,12 +50,12 @@ impl ReplicationArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 if self.copies.is_none() && !self.inherit {
-                    return print(format_args!("{}\n", client.replication(self.name.clone()).await?.copies));
+                    return print(format_args!("{}\n", client.tree().replication(self.name.clone()).await?.copies));
                 }
                 if let Some(copies) = self.copies.filter(|_| !self.force) {
                     check_zones(client, copies.into()).await?;
                 }
-                let set = client.set_replication(self.name.clone(), self.copies).await?;
+                let set = client.tree().set_replication(self.name.clone(), self.copies).await?;
                 let copies = count(set.copies.into(), "copy", "copies");
                 if !set.is_directory {
                     note(format_args!("{} gets {copies}", self.name));
@@ -76,7 +76,7 @@ async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failu
             note(format_args!("{} files so far", files.get()));
         }
     };
-    let changed = client.inherit_replication(directory, done).await;
+    let changed = client.tree().inherit_replication(directory, done).await;
     changed.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
     note(format_args!(
         "applied to {}; `dfs-cli status` shows the progress of their copies",
@@ -87,7 +87,7 @@ async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failu
 
 /// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.
 pub async fn check_zones(client: &Client, copies: u64) -> Result<(), Failure> {
-    let status = client.status().await?;
+    let status = client.admin().status().await?;
     let zones = status.domains[0] as u64;
     if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
         return Ok(());

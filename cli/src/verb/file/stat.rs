@@ -41,7 +41,7 @@ impl StatArgs {
         run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
-                let file = client.stat(FileTarget::Name(self.name.clone())).await?;
+                let file = client.tree().stat(FileTarget::Name(self.name.clone())).await?;
                 let contents = Content::of(client, &file).await?;
                 if !self.json {
                     print(heading(&file))?;
@@ -78,7 +78,9 @@ impl Content {
             return Ok(vec![Content { id: file.file, size: file.size, chunk_size: file.chunk_size }]);
         }
         let mut contents: Vec<Content> = Vec::new();
-        for Extent { content: id, content_size: size, chunk_size, .. } in client.extents(file.file).await?.extents {
+        for Extent { content: id, content_size: size, chunk_size, .. } in
+            client.tree().extents(file.file).await?.extents
+        {
             let content = Content { id, size, chunk_size };
             if !contents.contains(&content) {
                 contents.push(content);
@@ -101,7 +103,7 @@ async fn for_each_group(
         let groups = content.chunk_size.chunk_count(content.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let mut next = 0;
         while u64::from(next) < groups {
-            let page = client.locate_page(file.file, content.id, GroupIndex(next)).await?;
+            let page = client.tree().locate_page(file.file, content.id, GroupIndex(next)).await?;
             if page.groups.is_empty() {
                 break;
             }

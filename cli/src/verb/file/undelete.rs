@@ -78,15 +78,15 @@ impl UndeleteArgs {
         let file = match target {
             Target { name: Some(name), .. } => {
                 let to = self.to.clone().unwrap_or_else(|| name.clone());
-                client.restore(name, to, replace).await?
+                client.tree().restore(name, to, replace).await?
             }
             Target { id, .. } => {
                 let version = FileTarget::Id(id.unwrap_or_default());
                 let to = match &self.to {
                     Some(to) => to.clone(),
-                    None => client.stat(version.clone()).await?.name,
+                    None => client.tree().stat(version.clone()).await?.name,
                 };
-                client.copy(version, to, replace).await?
+                client.tree().copy(version, to, replace).await?
             }
         };
         Ok(format!("restored {} ({})", file.name, ByteCount(file.size)))
@@ -95,7 +95,7 @@ impl UndeleteArgs {
 
 async fn restore_all(client: &Client, prefix: &str) -> Result<String, Failure> {
     let mut failed = failure_notes("not restored");
-    summary(prefix, client.restore_all(prefix, |file, error| failed(file.name.as_str(), error)).await)
+    summary(prefix, client.tree().restore_all(prefix, |file, error| failed(file.name.as_str(), error)).await)
 }
 
 /// Adds what the user can do to the error of a single file.

@@ -11,8 +11,8 @@ use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::Args;
-use dfs_client::client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_client::{Client, ClientError, FileSource, PipeSource, Resume, Source, UploadRequest};
+use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -243,7 +243,7 @@ struct LocalFile<'a> {
 async fn find_same(world: &World, client: &Client, local: &LocalFile<'_>) -> Result<Option<FileInfo>, Failure> {
     let LocalFile { request, size, path, links } = *local;
     let Some(size) = size else { return Ok(None) };
-    let file = match client.stat(FileTarget::Name(request.name.clone())).await {
+    let file = match client.tree().stat(FileTarget::Name(request.name.clone())).await {
         Ok(file) => file,
         Err(ClientError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),

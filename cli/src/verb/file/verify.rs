@@ -90,7 +90,7 @@ impl VerifyArgs {
         let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
         let mut work = pin!(async {
             let Some(name) = name else { return client.verify_all(prefix, results).await };
-            let file = client.stat(FileTarget::Name(name.clone())).await?;
+            let file = client.tree().stat(FileTarget::Name(name.clone())).await?;
             progress.started(Some(file.size));
             client.verify(&file, results).await
         });
@@ -119,7 +119,7 @@ impl VerifyArgs {
 
 /// Returns the total size of all files whose names begin with `prefix`, or `None` if they cannot be listed.
 async fn total_size(client: &Client, prefix: &str) -> Option<u64> {
-    let (mut listing, mut total) = (client.list(prefix), 0);
+    let (mut listing, mut total) = (client.tree().list(prefix), 0);
     while let Some(file) = listing.next().await.ok()? {
         total += file.size;
     }

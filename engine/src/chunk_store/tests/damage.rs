@@ -224,14 +224,14 @@ async fn a_damaged_index_is_noted_for_the_next_start() {
     assert!(is_index_damaged(&*machine.disk()).unwrap());
     forget_index_damage(&*machine.disk()).unwrap();
     let store = open(machine.place(&world)).await;
-    store.shared.fail(&KeyValueError::Damaged("a block has a wrong checksum".into()), "read the index");
+    store.stored.health.fail(&KeyValueError::Damaged("a block has a wrong checksum".into()), "read the index");
     assert!(is_index_damaged(&*machine.disk()).unwrap());
 }
 
 /// Returns the damaged records that the store has reported, and removes the reports.
 pub fn take_reports(store: &ChunkStore) -> Vec<(ChunkId, Epoch)> {
-    let reports = store.shared.damaged.reports.batch(|_| false);
-    store.shared.damaged.reports.acknowledge(u32::MAX);
+    let reports = store.stored.damaged.reports.batch(|_| false);
+    store.stored.damaged.reports.acknowledge(u32::MAX);
     let damaged = |report| match report {
         Report::Damaged { chunk, epoch } => (chunk, epoch),
         other => panic!("a chunk store does not report {other:?}"),

@@ -26,8 +26,8 @@ async fn put_all(store: &ChunkStore) {
 /// Saves checkpoints of the index until the store has removed its empty segments, or has failed.
 pub async fn tidy(store: &ChunkStore) {
     for _ in 0..3 {
-        let shared = store.shared.clone();
-        let _ = store.shared.flushes.run(move || shared.save_checkpoint()).await;
+        let stored = store.stored.clone();
+        let _ = store.lanes.flushes.run(move || stored.save_checkpoint()).await;
     }
 }
 
@@ -140,7 +140,7 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
         store.delete(deleted.collect()).await.unwrap();
         machine.cut_after(cut * 3);
         let mut stuck = StuckSegments::new();
-        while let Ok(true) = compact_next(&store.shared, &mut stuck).await {}
+        while let Ok(true) = compact_next(&store.lanes, &mut stuck).await {}
         tidy(&store).await;
         let reached = !machine.has_power();
         if !reached {
@@ -181,12 +181,12 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
     drop(store);
     machine.restart();
     let store = restart(&machine, &world).await.unwrap();
-    assert!(!store.shared.segments.keeps_holes());
-    store.shared.segments.probe_holes().unwrap();
-    assert!(store.shared.segments.keeps_holes());
+    assert!(!store.stored.segments.keeps_holes());
+    store.stored.segments.probe_holes().unwrap();
+    assert!(store.stored.segments.keeps_holes());
     let mut stuck = StuckSegments::new();
     let segments = async |stuck: &mut StuckSegments| {
-        while compact_next(&store.shared, stuck).await.unwrap() {}
+        while compact_next(&store.lanes, stuck).await.unwrap() {}
         tidy(&store).await;
         machine.disk().list("segments").unwrap()
     };

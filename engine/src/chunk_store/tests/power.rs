@@ -32,8 +32,8 @@ async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] 
             let store = store.clone();
             world.scope.spawn(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
         });
-        let shared = store.shared.clone();
-        let _ = store.shared.flushes.run(move || shared.save_checkpoint()).await;
+        let stored = store.stored.clone();
+        let _ = store.lanes.flushes.run(move || stored.save_checkpoint()).await;
         for (number, task) in (first..).zip(tasks) {
             acknowledged[number] = task.await.expect("the task ends").is_ok();
         }

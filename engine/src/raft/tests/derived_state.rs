@@ -9,7 +9,7 @@ async fn a_damaged_state_is_restored_but_not_without_the_purged_entries() {
     for node in 1..=20 {
         cluster.write(register(node)).await;
     }
-    let raft = &cluster.node(1).raft();
+    let raft = &cluster.node(1).local.raft();
     let applied = cluster.node(1).state().applied;
     raft.trigger().snapshot().await.unwrap();
     let metrics = raft.metrics();

@@ -49,7 +49,7 @@ async fn a_new_leader_gives_no_vote_before_its_second_check() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     for (id, node) in &cluster.nodes {
-        let (members, last) = node.raft.members();
+        let (members, last) = node.raft.local.members();
         assert_eq!((members.len(), last == u64::MAX), if *id == leader { (3, false) } else { (0, true) });
     }
 }
@@ -144,10 +144,11 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     cluster.directories.insert(NodeId(4), (tempfile::tempdir().unwrap(), MemoryStores::default()));
     cluster.start_node(NodeId(4), ([127, 0, 0, 1], 0).into()).await;
     let raft = cluster.nodes[&cluster.leader().await].raft.clone();
-    let (new, address) = (cluster.node(4).member(), cluster.nodes[&NodeId(4)].address);
-    let engine = &raft.raft();
+    let (new, address) = (cluster.node(4).local.member(), cluster.nodes[&NodeId(4)].address);
+    let engine = &raft.local.raft();
     engine.add_learner(new, types::Member { address }, true).await.unwrap();
-    let lost = engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.member()).unwrap();
+    let lost =
+        engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.local.member()).unwrap();
     let replace =
         vec![openraft::ChangeMembers::AddVoterIds([new].into()), openraft::ChangeMembers::RemoveVoters([lost].into())];
     let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().len();

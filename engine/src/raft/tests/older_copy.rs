@@ -62,9 +62,9 @@ async fn a_snapshot_has_the_positions_of_its_own_history_only() {
     let mut cluster = Cluster::start(3).await;
     let (complete, address) = lose_entries(&mut cluster).await;
     let leader = cluster.nodes[&cluster.leader().await].raft.clone();
-    let (earlier, machine) = (leader.history().position, &leader.engine().machine);
+    let (earlier, machine) = (leader.history().position, &leader.local.network.machine);
     cluster.write(register(8)).await;
-    leader.raft().trigger().snapshot().await.unwrap();
+    leader.local.raft().trigger().snapshot().await.unwrap();
     wait_until("the snapshot is taken", || machine.current_snapshot().is_some()).await;
     let (_, snapshot) = machine.current_snapshot().unwrap();
     cluster.start_node(complete, address).await;

@@ -47,7 +47,7 @@ async fn a_member_that_has_voted_in_a_later_term_does_not_confirm_the_leader() {
         endpoints.push(endpoint);
     }
     within(async {
-        while !leader.ask_few(term).await {
+        while !leader.reader.ask_few(term).await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
@@ -118,7 +118,7 @@ async fn a_node_reports_its_term_only_for_its_present_log() {
     let peers = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into()).peers();
     let node = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
     let ask = async |to| peers.call(&node, ConnectionClass::Control, &ShowTerm { to }, Instant::now() + PATIENCE).await;
-    assert_eq!(ask(leader.member()).await, Ok(leader.state().term));
-    let earlier = MemberId { log: !leader.member().log, ..leader.member() };
+    assert_eq!(ask(leader.local.member()).await, Ok(leader.state().term));
+    let earlier = MemberId { log: !leader.local.member().log, ..leader.local.member() };
     assert_eq!(ask(earlier).await, Err(CallError::Refused(Refusal::NotPermitted)));
 }

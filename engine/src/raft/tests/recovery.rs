@@ -86,8 +86,8 @@ async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
     // The second backup begins with a snapshot.
     let scratch = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let without_snapshot = cluster.back_up(scratch[0].path()).await;
-    cluster.node(1).raft().trigger().snapshot().await.unwrap();
-    wait_until("there is a snapshot", || cluster.node(1).engine().machine.current_snapshot().is_some()).await;
+    cluster.node(1).local.raft().trigger().snapshot().await.unwrap();
+    wait_until("there is a snapshot", || cluster.node(1).local.network.machine.current_snapshot().is_some()).await;
     cluster.write(register(2)).await;
     let with_snapshot = cluster.back_up(scratch[1].path()).await;
     let address = cluster.kill(NodeId(1)).await;

@@ -76,7 +76,7 @@ enum BackupError {
 async fn write_backup(client: &Client, mut file: impl Write) -> Result<u64, BackupError> {
     let (mut position, mut bytes) = (None, 0);
     loop {
-        let page = client.read_backup(position).await.map_err(BackupError::Cluster)?;
+        let page = client.admin().read_backup(position).await.map_err(BackupError::Cluster)?;
         file.write_all(&page.bytes).map_err(BackupError::File)?;
         bytes += page.bytes.len() as u64;
         position = page.next;

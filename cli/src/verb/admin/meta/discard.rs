@@ -32,7 +32,7 @@ impl DiscardArgs {
         run_with_client(
             |world| self.cluster.client(world),
             async |world, client| {
-                let status = client.status().await?;
+                let status = client.admin().status().await?;
                 let replicas = count(status.unknown_chunks, "replica", "replicas");
                 let found = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
                 let question = format!(
@@ -42,7 +42,7 @@ impl DiscardArgs {
                 if !self.yes && !confirmed(world, question).await? {
                     return Err(Failure::new(Exit::Failure, "nothing was deleted"));
                 }
-                client.discard_unknown_chunks(status.history).await?;
+                client.admin().discard_unknown_chunks(status.history).await?;
                 note(format_args!("gave up the unknown chunks; the storage nodes delete them, {found} so far"));
                 Ok(())
             },

@@ -33,7 +33,7 @@ impl Detail {
             (Known::Metadata(node.clone()), node.address.address)
         } else {
             let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
-            (Known::Storage(Box::new(node.clone()), client.node_history(name.id).await?), node.address.address)
+            (Known::Storage(Box::new(node.clone()), client.admin().node_history(name.id).await?), node.address.address)
         };
         Ok(Detail { known, report: node_report::fetch(client, name, address).await })
     }

@@ -121,7 +121,7 @@ impl DrainArgs {
             if self.cancel {
                 return activate(client, node).await;
             }
-            client.set_node_mode(node.id, NodeMode::Draining).await?;
+            client.admin().set_node_mode(node.id, NodeMode::Draining).await?;
             note(format_args!("{node} is draining, and is not chosen for new chunks"));
             if self.no_wait { Ok(()) } else { follow_drain(client, node).await }
         })
@@ -139,10 +139,10 @@ impl MaintenanceArgs {
                 return activate(client, node).await;
             }
             if self.force {
-                let until = client.status().await?.cluster_time.plus(self.time);
-                client.set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
+                let until = client.admin().status().await?.cluster_time.plus(self.time);
+                client.admin().set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
             } else {
-                client.begin_maintenance(node.id, self.time).await?;
+                client.admin().begin_maintenance(node.id, self.time).await?;
             }
             note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             Ok(())
@@ -159,7 +159,7 @@ impl RemoveArgs {
                     example = format!(", such as of {}", describe(file.kind, &file.name));
                 }
             };
-            let left = client.count_copies(Some(node.id), remember).await?;
+            let left = client.admin().count_copies(Some(node.id), remember).await?;
             let info = find(client, node).await?;
             let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
             if info.health != Health::Dead && !is_drained {
@@ -172,7 +172,7 @@ impl RemoveArgs {
                     "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
                 ));
             }
-            client.set_node_mode(node.id, NodeMode::Removed).await?;
+            client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
             match left.unavailable {
                 0 => note(format_args!("removed {node}")),
                 _ => note(format_args!("removed {node}, and with it {only}")),
@@ -189,13 +189,13 @@ impl ActivateArgs {
 }
 
 async fn activate(client: &Client, node: NodeName) -> Result<(), Failure> {
-    client.set_node_mode(node.id, NodeMode::Active).await?;
+    client.admin().set_node_mode(node.id, NodeMode::Active).await?;
     note(format_args!("{node} is active"));
     Ok(())
 }
 
 pub async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Failure> {
-    let found = client.nodes().await?.storage.into_iter().find(|info| info.address.node == node.id);
+    let found = client.admin().nodes().await?.storage.into_iter().find(|info| info.address.node == node.id);
     found.ok_or_else(|| super::no_such_node(node))
 }
 
@@ -205,7 +205,7 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
     let (mut most_bytes, mut printed) = (0, String::new());
     loop {
         let counting = Instant::now();
-        let progress = client.drain_progress(node.id, began).await?;
+        let progress = client.admin().drain_progress(node.id, began).await?;
         let (left, info) = (progress.left, &progress.node);
         if info.mode != NodeMode::Draining {
             return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
@@ -221,7 +221,7 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
         }
         let (chunks, bytes) = (count(left.under_replicated, "chunk", "chunks"), left.under_replicated_bytes);
         most_bytes = bytes.max(most_bytes);
-        let repair = client.status().await?.repair;
+        let repair = client.admin().status().await?.repair;
         let stuck = repair.held_back.into_keys().find(|_| repair.copies_under_way == 0);
         let is_lost = info.health == Health::Dead && left.unavailable > 0;
         let waits =

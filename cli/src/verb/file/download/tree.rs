@@ -34,7 +34,7 @@ impl Download<'_> {
         let request = DownloadRequest { memory: Some(TransferMemory::default()), ..arguments.request() };
         let mut totals = TransferTotals::new(arguments.goal(), arguments.json);
         let is_new = arguments.out.is_none() || !into.exists();
-        let listing = self.client.list(directory.prefix.as_str());
+        let listing = self.client.tree().list(directory.prefix.as_str());
         let directories = AtomicU64::new(0);
         let files = stream::unfold(Some(listing), async |listing| {
             let mut listing = listing?;
@@ -139,7 +139,7 @@ impl Download<'_> {
     /// Restores the modification times and permissions of all directories. This is done last, because files that are
     /// created in a directory change its modification time. Leaves the directory `into` as it is unless `is_new`.
     async fn restore_attributes(&self, directory: &Directory, into: &Path, is_new: bool) -> Result<(), Failure> {
-        let mut listing = self.client.list(directory.prefix.as_str());
+        let mut listing = self.client.tree().list(directory.prefix.as_str());
         while let Some(entry) = listing.next_entry().await? {
             let ListEntry::Directory(DirectoryInfo { name, attributes: Some(attributes), .. }) = entry else {
                 continue;

@@ -143,7 +143,7 @@ impl TreeUpload<'_> {
         };
         let attributes = self.world.scope.blocking(read).await.map_err(|_| stopped())?;
         let attributes = attributes.map_err(|cause: io::Error| Failure::local_file("read", path, &cause))?;
-        let made = self.client.make_directory(name.clone(), attributes).await;
+        let made = self.client.tree().make_directory(name.clone(), attributes).await;
         made.map_err(|error| directory::explain(error, name))
     }
 
@@ -160,7 +160,7 @@ impl TreeUpload<'_> {
         let modified = modified.map_err(|cause| Failure::local_file("read", path, &cause))?.into();
         let attributes = FileAttributes { owner: None, modified, mode: None, is_link: true };
         let target = Bytes::from(target.into_os_string().into_vec());
-        match self.client.stat(FileTarget::Name(name.clone())).await {
+        match self.client.tree().stat(FileTarget::Name(name.clone())).await {
             // Links are compared whatever their modification time, because they are short.
             Ok(file) if file.attributes.is_link && file.size == target.len() as u64 => {
                 if self.client.verified_prefix(&file, Cursor::new(target.clone())).await? == file.size {

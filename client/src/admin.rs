@@ -1,35 +1,65 @@
-//! The operations of a [`Client`] that show and change the cluster itself.
+//! The [`Admin`] operations, which show and change the cluster itself.
 
-use super::{Client, ClusterNodes};
+mod retirement;
+
+pub use retirement::DrainProgress;
+
+use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
-use dfs_core::id::{History, NodeId};
-use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
+use dfs_core::id::{History, NodeId, Role};
+use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::meta::ReceiptRecord;
-use dfs_core::name::FileName;
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
     AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus, ClusterSummary,
-    CountCopies, DiscardUnknown, Event, ExplainChunks, FileAtRisk, FileTarget, FindReceipts, ListEvents, ListNodes,
-    NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, Replication,
-    SetNodeMode, SetReplication, ShowReplication, ShowSettings,
+    CountCopies, DescribeNode, DiscardUnknown, Event, ExplainChunks, FileAtRisk, FindReceipts, Leadership, ListEvents,
+    ListNodes, MetadataNodeInfo, NodeDescription, NodeHealthHistory, NodeHistory, NodeMode, NodePage, ReadBackup,
+    ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings, StorageNodeInfo,
 };
-use futures_util::{TryStreamExt, stream};
+use dfs_transport::exchange::CallError;
+use dfs_transport::peers::{ConnectionClass, Destination};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-impl Client {
+/// All metadata nodes and storage nodes of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterNodes {
+    /// The metadata nodes of the cluster.
+    pub metadata: Vec<MetadataNodeInfo>,
+    /// The storage nodes of the cluster, sorted by node id.
+    pub storage: Vec<StorageNodeInfo>,
+}
+
+/// The operations that show and change a cluster. See [`Client::admin`](crate::Client::admin).
+#[derive(Clone, Debug)]
+pub struct Admin(pub(crate) Arc<ClientContext>);
+
+impl Admin {
+    /// Asks any one metadata node for the leader and the members of the metadata cluster. Works even if there is no
+    /// leader.
+    pub async fn who_leads(&self) -> Result<Leadership, ClientError> {
+        self.0.leader.who_leads().await
+    }
+
+    /// Asks the node at `address` to describe itself. Tries once and waits at most half a second.
+    ///
+    /// # Errors
+    /// The node does not respond in time, or its role is not `role`.
+    pub async fn describe_node(&self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
+        let to = Destination { address, role, node: None };
+        let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS);
+        self.0.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await
+    }
+
     /// Returns when the certificate of the cluster's authority expires.
     #[must_use]
     pub fn authority_expires(&self) -> WallTime {
         self.0.endpoint.authority_expires()
-    }
-
-    /// Returns the size of the largest datagram that this client can send to a storage node now, in bytes. `None` if it has no
-    /// connection for chunks.
-    #[must_use]
-    pub fn largest_datagram(&self) -> Option<u16> {
-        self.0.peers.largest_datagram()
     }
 
     /// Returns all metadata nodes and storage nodes of the cluster.
@@ -51,7 +81,7 @@ impl Client {
         }
     }
 
-    /// Returns a summary of the state of the cluster. Needs a metadata leader; [`Client::who_leads`] works without one.
+    /// Returns a summary of the state of the cluster. Needs a metadata leader; [`Admin::who_leads`] works without one.
     pub async fn status(&self) -> Result<ClusterSummary, ClientError> {
         self.0.leader.ask(&ClusterStatus {}, Subject::Cluster).await
     }
@@ -72,7 +102,7 @@ impl Client {
     /// # Errors
     /// The new settings would contradict each other.
     pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
+        let (request, first_tried) = self.0.new_request().await?;
         self.0.leader.ask(&ChangeSettings { request, first_tried, changes }, Subject::Cluster).await
     }
 
@@ -81,7 +111,7 @@ impl Client {
     /// # Errors
     /// The node does not respond at this address, or belongs to another cluster.
     pub async fn add_metadata_node(&self, node: NodeAddress) -> Result<(), ClientError> {
-        let (request, first_tried) = self.new_request().await?;
+        let (request, first_tried) = self.0.new_request().await?;
         self.0.leader.ask(&AddMetadataNode { request, first_tried, node }, Subject::Cluster).await
     }
 
@@ -90,7 +120,7 @@ impl Client {
     /// # Errors
     /// The other metadata nodes have no majority without it.
     pub async fn remove_metadata_node(&self, node: NodeId) -> Result<(), ClientError> {
-        let (request, first_tried) = self.new_request().await?;
+        let (request, first_tried) = self.0.new_request().await?;
         self.0.leader.ask(&RemoveMetadataNode { request, first_tried, node }, Subject::Cluster).await
     }
 
@@ -105,7 +135,7 @@ impl Client {
     }
 
     /// Gives up the chunks of files that recoveries of the metadata have lost. No backup can bring these files back
-    /// afterwards. `history` is that of [`Client::status`].
+    /// afterwards. `history` is that of [`Admin::status`].
     ///
     /// # Errors
     /// The metadata was recovered again since.
@@ -113,12 +143,12 @@ impl Client {
         self.0.leader.ask(&DiscardUnknown { history }, Subject::Cluster).await
     }
 
-    /// Changes the mode of a storage node. Before a removal, [`Client::count_copies`] shows what depends on the node.
+    /// Changes the mode of a storage node. Before a removal, [`Admin::count_copies`] shows what depends on the node.
     ///
     /// # Errors
     /// The node does not exist, or too few nodes would be left for the default number of copies.
     pub async fn set_node_mode(&self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
-        let (request, first_tried) = self.new_request().await?;
+        let (request, first_tried) = self.0.new_request().await?;
         self.0.leader.ask(&SetNodeMode { request, first_tried, node, mode }, Subject::Cluster).await
     }
 
@@ -139,34 +169,6 @@ impl Client {
                 return Ok(totals);
             }
         }
-    }
-
-    /// Returns the number of copies of a file, or of new files below a directory.
-    pub async fn replication(&self, name: FileName) -> Result<Replication, ClientError> {
-        self.0.leader.ask(&ShowReplication { name: name.clone() }, Subject::File(&FileTarget::Name(name))).await
-    }
-
-    /// Changes the number of copies of a file, or of new files below a directory. With `None` it is inherited. Does not wait until
-    /// copies are made or deleted.
-    ///
-    /// # Errors
-    /// Nothing has the name, or the cluster has fewer storage nodes than copies.
-    pub async fn set_replication(&self, name: FileName, copies: Option<u8>) -> Result<Replication, ClientError> {
-        let (request, first_tried) = self.new_request().await?;
-        let (target, now) = (FileTarget::Name(name.clone()), self.0.world.wall_clock.now());
-        self.0.leader.ask(&SetReplication { request, first_tried, name, copies, now }, Subject::File(&target)).await
-    }
-
-    /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.
-    pub async fn inherit_replication(&self, directory: &FileName, done: impl Fn()) -> Result<(), ClientError> {
-        let files = stream::try_unfold(self.list(format!("{directory}/")), async |mut listing| {
-            Ok(listing.next().await?.map(|file| (file.name, listing)))
-        });
-        let inherit = async |name| match self.set_replication(name, None).await {
-            Err(ClientError::NotFound { .. }) => Ok(()),
-            changed => changed.map(|_| done()),
-        };
-        files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await
     }
 
     /// Returns the events from the number `first` on with their numbers, oldest first.

@@ -7,10 +7,13 @@
 //! The leader asks just enough members for their term. If they do not confirm it at once, and for the first read of a term,
 //! openraft sends heartbeats to all members (read index). No step depends on clocks.
 
-use super::{RaftHandle, StateView, not_leader};
-use crate::raft::types::MemberId;
-use crate::raft::wire::ShowTerm;
+use super::StateView;
+use super::local_member::{LocalMember, not_leader, refusal_of};
+use super::types::MemberId;
+use super::wire::ShowTerm;
+use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::id::Role;
+use dfs_core::limit::METADATA_SCANS_MAX;
 use dfs_core::meta::{MetadataError, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_transport::lock::Mutex;
@@ -21,9 +24,10 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::raft::linearizable_read::LinearizerOption;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
 /// Maximum time that a read waits for a quorum, and for the state to include the latest entries.
@@ -34,11 +38,11 @@ const FEW_WAIT: Duration = Duration::from_millis(2);
 const USUAL_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the term in which this node was confirmed as the leader.
-pub(super) type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
+type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
 
 /// What earlier confirmations of the leadership have shown.
 #[derive(Default)]
-pub(super) struct Confirmations {
+struct Confirmations {
     /// The last term in which this node has led and has applied an entry of that term, or 0.
     term: AtomicU64,
     /// Selects the members that are asked first. It grows whenever they were too slow.
@@ -47,23 +51,32 @@ pub(super) struct Confirmations {
     usual: Mutex<Duration>,
 }
 
-impl RaftHandle {
-    /// Waits until [`RaftHandle::view`] includes every write that was acknowledged before this call. A quorum confirms
-    /// that this metadata node is still the leader.
-    ///
-    /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a quorum.
-    pub async fn read_index(&self) -> Result<(), Refusal> {
-        self.confirmed_term().await.map(drop)
+/// The reads of this metadata node while it leads.
+pub(super) struct ConfirmedReader {
+    local: Arc<LocalMember>,
+    reads: Batcher<WaitingRead>,
+    confirmations: Confirmations,
+    /// Permits for reads that may take long.
+    scans: Arc<Semaphore>,
+}
+
+impl ConfirmedReader {
+    pub(super) fn new(local: Arc<LocalMember>) -> ConfirmedReader {
+        ConfirmedReader {
+            reads: Batcher::new(&local.network.scope, BatchWaits::BACK_TO_BACK),
+            confirmations: Confirmations::default(),
+            scans: Arc::new(Semaphore::new(METADATA_SCANS_MAX)),
+            local,
+        }
     }
 
     /// Returns the term in which a quorum has confirmed this leader after this call.
-    async fn confirmed_term(&self) -> Result<u64, Refusal> {
-        self.check_leads(&self.0.states.borrow())?;
-        let (handle, (read, confirmed)) = (self.clone(), oneshot::channel());
+    async fn confirmed_term(self: &Arc<Self>) -> Result<u64, Refusal> {
+        self.local.check_leads(&self.local.states.borrow())?;
+        let (reader, (read, confirmed)) = (self.clone(), oneshot::channel());
         // A confirmation that has already begun may have missed a newer leader.
-        self.0.reads.add(read, async move |reads| {
-            let result = handle.confirm_leadership().await;
+        self.reads.add(read, async move |reads| {
+            let result = reader.confirm_leadership().await;
             reads.into_iter().for_each(|read| drop(read.send(result.clone())));
         });
         confirmed.await.unwrap_or(Err(Refusal::Stopping))
@@ -71,13 +84,13 @@ impl RaftHandle {
 
     /// Returns the current term if this node has applied an entry of it as the leader.
     fn settled_term(&self) -> Option<u64> {
-        let term = self.0.confirmations.term.load(Ordering::Acquire);
-        (term == self.0.states.borrow().term).then_some(term)
+        let term = self.confirmations.term.load(Ordering::Acquire);
+        (term == self.local.states.borrow().term).then_some(term)
     }
 
     async fn confirm_leadership(&self) -> Result<u64, Refusal> {
         let Some(term) = self.settled_term() else { return Box::pin(self.ask_all()).await };
-        let (begun, usual) = (Instant::now(), &self.0.confirmations.usual);
+        let (begun, usual) = (Instant::now(), &self.confirmations.usual);
         let wait = FEW_WAIT + std::mem::take(&mut *usual.lock()) * 2;
         let mut few = pin!(self.ask_few(term));
         let early = timeout(wait, &mut few).await;
@@ -86,7 +99,7 @@ impl RaftHandle {
                 biased;
                 true = few, if early.is_err() => {}
                 result = Box::pin(self.ask_all()) => {
-                    self.0.confirmations.turn.fetch_add(1, Ordering::Relaxed);
+                    self.confirmations.turn.fetch_add(1, Ordering::Relaxed);
                     return result;
                 }
             }
@@ -97,37 +110,37 @@ impl RaftHandle {
 
     /// Returns true if this node and some other members, which are a majority together, have not voted after `term`. Other
     /// votes in `term` do not matter, because a term has only one leader.
-    pub(in crate::raft) async fn ask_few(&self, term: u64) -> bool {
-        let members = || self.raft().metrics().borrow_watched().membership_config.clone();
+    pub(super) async fn ask_few(&self, term: u64) -> bool {
+        let members = || self.local.raft().metrics().borrow_watched().membership_config.clone();
         let asked = members();
         // While the members change, there are two sets of voters.
         let [voters] = &asked.membership().get_joint_config()[..] else { return false };
-        if !voters.contains(&self.member()) {
+        if !voters.contains(&self.local.member()) {
             return false;
         }
         let agrees = async |&to: &MemberId| {
-            let address = self.0.addresses.get(to).or(asked.get_node(&to).map(|member| member.address));
+            let address = self.local.network.addresses.get(to).or(asked.get_node(&to).map(|member| member.address));
             let Some(address) = address else { return false };
             let node = Destination { address, role: Role::Metadata, node: Some(to.node) };
             let (request, deadline) = (ShowTerm { to }, Instant::now() + READ_WAIT);
-            let theirs = self.0.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
+            let theirs = self.local.network.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
             theirs.is_ok_and(|theirs| theirs <= term)
         };
-        let mut others: Vec<MemberId> = voters.iter().copied().filter(|voter| *voter != self.member()).collect();
-        let first = self.0.confirmations.turn.load(Ordering::Relaxed).checked_rem(others.len());
+        let mut others: Vec<MemberId> = voters.iter().copied().filter(|voter| *voter != self.local.member()).collect();
+        let first = self.confirmations.turn.load(Ordering::Relaxed).checked_rem(others.len());
         others.rotate_left(first.unwrap_or(0));
         let answers = join_all(others[..voters.len() / 2].iter().map(agrees)).await;
-        !answers.contains(&false) && self.own().log.term() == Some(term) && members() == asked
+        !answers.contains(&false) && self.local.own().log.term() == Some(term) && members() == asked
     }
 
     /// Lets openraft confirm the leadership, and waits until all committed entries are applied. Returns the term.
     async fn ask_all(&self) -> Result<u64, Refusal> {
         let policy = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_WAIT);
-        match timeout(READ_WAIT, self.raft().ensure_linearizable(policy)).await {
+        match timeout(READ_WAIT, self.local.raft().ensure_linearizable(policy)).await {
             Err(_) => Err(Refusal::Unavailable),
             Ok(Ok(applied)) => {
                 let term = applied.committed_leader_id().term;
-                self.0.confirmations.term.fetch_max(term, Ordering::AcqRel);
+                self.confirmations.term.fetch_max(term, Ordering::AcqRel);
                 Ok(term)
             }
             Ok(Err(RaftError::Fatal(_))) => Err(Refusal::Stopping),
@@ -136,33 +149,37 @@ impl RaftHandle {
         }
     }
 
+    /// Waits until the state includes every write that was acknowledged before this call. A quorum confirms
+    /// that this metadata node is still the leader.
+    pub(super) async fn read_index(self: &Arc<Self>) -> Result<(), Refusal> {
+        self.confirmed_term().await.map(drop)
+    }
+
     /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
-    /// [`METADATA_SCANS_MAX`](dfs_core::limit::METADATA_SCANS_MAX) such reads run at once.
-    ///
-    /// # Errors
-    /// The errors of [`RaftHandle::read_index`] and [`RaftHandle::read_local`].
-    pub async fn read<T, E>(&self, read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static) -> Result<T, Refusal>
+    /// [`METADATA_SCANS_MAX`] such reads run at once.
+    pub(super) async fn read<T, E>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, Refusal>
     where
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
         self.confirm(async {
-            let permit = self.0.scans.clone().acquire_owned().await;
-            self.read_local(move |view| {
-                let _permit = permit;
-                read(view)
-            })
-            .await
+            let permit = self.scans.clone().acquire_owned().await;
+            self.local
+                .read_local(move |view| {
+                    let _permit = permit;
+                    read(view)
+                })
+                .await
         })
         .await
     }
 
-    /// Like [`RaftHandle::read`], for a few records. If they are all in memory, no other thread is needed.
-    ///
-    /// # Errors
-    /// The errors of [`RaftHandle::read`].
-    pub async fn look_up<T, E>(
-        &self,
+    /// Like [`ConfirmedReader::read`], for a few records. If they are all in memory, no other thread is needed.
+    pub(super) async fn look_up<T, E>(
+        self: &Arc<Self>,
         read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
     ) -> Result<T, Refusal>
     where
@@ -170,9 +187,9 @@ impl RaftHandle {
         E: Into<MetadataError> + Send + 'static,
     {
         self.confirm(async move {
-            let cached = read(&self.view().cached()).map_err(Into::into);
+            let cached = read(&self.local.network.machine.view().cached()).map_err(Into::into);
             match cached {
-                Err(MetadataError::State(_)) => self.read_local(move |view| read(view)).await,
+                Err(MetadataError::State(_)) => self.local.read_local(move |view| read(view)).await,
                 result => result.map_err(refusal_of),
             }
         })
@@ -180,7 +197,7 @@ impl RaftHandle {
     }
 
     /// Runs `reading` while a majority confirms this leader. `reading` must take its view only when it is polled.
-    async fn confirm<T>(&self, reading: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+    async fn confirm<T>(self: &Arc<Self>, reading: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
         let Some(term) = self.settled_term() else {
             self.confirmed_term().await?;
             return reading.await;
@@ -189,32 +206,5 @@ impl RaftHandle {
         let (confirmed, result) = tokio::try_join!(biased; self.confirmed_term(), reading.map(Ok))?;
         // Another leader may have acknowledged writes between two terms of this one.
         if confirmed == term { result } else { Err(Refusal::Unavailable) }
-    }
-
-    /// Reads the state of this metadata node, which may be older than the leader's.
-    ///
-    /// # Errors
-    /// The refusal that `read` returns, [`Refusal::Internal`] if the state cannot be read, [`Refusal::Stopping`].
-    pub async fn read_local<T, E>(
-        &self,
-        read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
-    where
-        T: Send + 'static,
-        E: Into<MetadataError> + Send + 'static,
-    {
-        let view = self.view();
-        let result = self.0.scope.blocking(move || read(&view)).await.map_err(|_| Refusal::Stopping)?;
-        result.map_err(|error| refusal_of(error.into()))
-    }
-}
-
-fn refusal_of(error: MetadataError) -> Refusal {
-    match error {
-        MetadataError::Refused(refusal) => refusal,
-        MetadataError::State(error) => {
-            tracing::error!(%error, "the replicated state cannot be read");
-            Refusal::Internal
-        }
     }
 }

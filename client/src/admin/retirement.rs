@@ -1,6 +1,6 @@
 //! Takes storage nodes out of service: checks a maintenance before it begins, and follows a drain.
 
-use super::Client;
+use super::Admin;
 use crate::error::ClientError;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
@@ -38,7 +38,7 @@ impl DrainProgress {
     }
 }
 
-impl Client {
+impl Admin {
     /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl Client {
     }
 
     /// Puts a storage node into maintenance for `time`, unless chunks or writes would be unavailable without it.
-    /// [`Client::set_node_mode`] does not check this.
+    /// [`Admin::set_node_mode`] does not check this.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`], or the node does not exist.

@@ -1,0 +1,237 @@
+//! The records of a chunk store: where they are, which are damaged, and which are being written.
+//!
+//! Readers, writers and background tasks share them. The locks here are held only for memory access.
+
+use super::allocator::Allocator;
+use super::damaged::DamagedRecords;
+use super::health::StoreHealth;
+use super::holes::close_holes;
+use super::index::{ChunkIndex as RecordIndex, IndexedRecord, Location, Totals};
+use super::record::{Owner, Position, RecordKey};
+use super::recovery::Recovered;
+use super::segment::{Segment, Segments};
+use super::write_claims::WriteClaims;
+use super::{StoreError, StoreSettings};
+use crate::disk::{Disk, DiskLock};
+use crate::key_value::KeyValueError;
+use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, GroupIndex};
+use dfs_core::limit::{CHUNK_BYTES_DEFAULT, CHUNKS_PER_GROUP};
+use dfs_core::wire::chunk::HeldChunk;
+use dfs_core::wire::metadata::StorageLoad;
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::Scope;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use tokio::time::Instant;
+
+/// The segments of a chunk store, and its knowledge of the records in them.
+pub struct StoredRecords {
+    pub scope: Scope,
+    pub disk: Arc<dyn Disk>,
+    pub owner: Owner,
+    pub health: StoreHealth,
+    pub allocator: Allocator,
+    pub segments: Segments,
+    pub index: RecordIndex,
+    pub damaged: DamagedRecords,
+    pub claims: WriteClaims,
+    pub reads: ReadCounters,
+    /// Only the flushes lane changes the totals.
+    pub totals: Mutex<Totals>,
+    /// Deleted records whose space could not be freed yet.
+    pub open_holes: Mutex<Vec<IndexedRecord>>,
+    /// True if the records of a segment may have been deleted since empty segments were looked for.
+    pub may_have_empty_segments: AtomicBool,
+    /// Bytes of records that were written since the last checkpoint of the index.
+    pub unsaved_bytes: AtomicU64,
+    lock: Mutex<Option<DiskLock>>,
+}
+
+/// The reads of a chunk store, and what they have found.
+#[derive(Default)]
+pub struct ReadCounters {
+    /// Number of chunks that are open for reading.
+    pub open: AtomicU32,
+    /// Number of chunks that were read completely and were intact.
+    pub intact: AtomicU64,
+    /// Number of chunks that reads have found damaged.
+    pub damaged: AtomicU64,
+    /// Number of reads for which the disk returned an error.
+    pub errors: AtomicU64,
+}
+
+impl StoredRecords {
+    pub fn new(
+        scope: Scope,
+        disk: Arc<dyn Disk>,
+        recovered: Recovered,
+        settings: &StoreSettings,
+        now: Instant,
+    ) -> StoredRecords {
+        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, .. } = recovered;
+        StoredRecords {
+            owner: identity.owner,
+            health: StoreHealth::new(disk.clone()),
+            allocator: Allocator::new(disk.clone(), settings, next_segment, now),
+            segments: Segments::new(disk.clone()),
+            index: index.with_cache(),
+            damaged,
+            claims: WriteClaims::default(),
+            reads: ReadCounters::default(),
+            totals: Mutex::new(totals),
+            open_holes: Mutex::new(open_holes),
+            may_have_empty_segments: AtomicBool::new(true),
+            unsaved_bytes: AtomicU64::new(0),
+            lock: Mutex::new(Some(lock)),
+            disk,
+            scope,
+        }
+    }
+
+    /// Returns the durable chunks of a group (up to 16 consecutive chunks of a file) in ascending order, without those
+    /// that are known to be damaged. Blocks the thread.
+    pub fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
+        let mut held = Vec::new();
+        for slot in 0..CHUNKS_PER_GROUP {
+            let Some(first) = group.0.checked_mul(CHUNKS_PER_GROUP) else { break };
+            let index = ChunkIndex(first + slot);
+            let key = RecordKey { chunk: ChunkId { blob, index }, epoch };
+            let found = self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
+            let sound = found.filter(|location| !self.damaged.contains(&key, location));
+            held.extend(sound.map(|location| HeldChunk {
+                index,
+                length: location.layout.payload_length,
+                checksum: location.checksum,
+            }));
+        }
+        Ok(held)
+    }
+
+    /// Returns true if the store has no record with this key, because it was deleted. Blocks the thread.
+    pub fn is_deleted(&self, key: &RecordKey) -> bool {
+        matches!(self.index.get(key), Ok(None))
+    }
+
+    /// Marks the record at `location` as damaged if `found` is [`StoreError::Damaged`] and the record was not replaced
+    /// meanwhile. Blocks the thread.
+    pub fn remember_if_damaged(&self, found: StoreError, key: RecordKey, location: &Location) {
+        let is_present = || self.index.get(&key).is_ok_and(|present| present.as_ref() == Some(location));
+        if found == StoreError::Damaged && is_present() {
+            self.add_damaged(key, location);
+        }
+    }
+
+    /// Marks the record at `location` as damaged, and counts it if this was not known.
+    pub fn add_damaged(&self, key: RecordKey, location: &Location) {
+        let is_new = self.damaged.add(key, location.sequence);
+        self.reads.damaged.fetch_add(u64::from(is_new), Ordering::Relaxed);
+    }
+
+    /// Frees the space of deleted or replaced records. If this fails for some of them, the next deletion tries again.
+    pub fn close_holes(&self, holes: Vec<IndexedRecord>) -> Result<(), StoreError> {
+        let open = close_holes(&self.segments, &self.index, self.owner, holes)
+            .map_err(|error| self.health.fail(&error, "free the space of deleted chunks"))?;
+        self.open_holes.lock().extend(open);
+        self.may_have_empty_segments.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Frees the region of a record that was never finished.
+    pub fn free_region(&self, segment: &Segment, range: Range<u64>) {
+        self.segments.free(segment, range);
+        self.may_have_empty_segments.store(true, Ordering::Release);
+    }
+
+    /// Returns the position for the next checkpoint of the index: no record before it is still being written.
+    pub fn settled(&self) -> Position {
+        let tail = self.allocator.tail.lock();
+        let end = tail.position();
+        self.claims.first_region().map_or(end, |region| region.min(end))
+    }
+
+    /// Saves a checkpoint of the index, so that a restart scans only later records. Must run on the flushes lane, the
+    /// worker that also adds records to the index.
+    pub fn save_checkpoint(&self) -> Result<(), StoreError> {
+        if self.health.is_failed() {
+            return Err(StoreError::Failed);
+        }
+        let unsaved = self.unsaved_bytes.swap(0, Ordering::AcqRel);
+        let (settled, last) = (self.settled(), self.allocator.tail.lock().segment());
+        // The last records before the checkpoint may be unfinished ones that were never synced. After a power failure,
+        // the segment must not be shorter than the checkpoint says.
+        let synced = last.iter().try_for_each(|segment| segment.file.sync_data());
+        synced
+            .and_then(|()| self.segments.sync_names(last.iter()))
+            .map_err(|error| self.health.fail(&error, "sync a segment"))?;
+        // Saving the new checkpoint makes the earlier one durable.
+        let saved = self.index.checkpoint().and_then(|earlier| {
+            self.index.save_checkpoint(settled)?;
+            self.remove_empty_segments(earlier.map_or(0, |earlier| earlier.segment))
+        });
+        saved.map_err(|error| {
+            self.unsaved_bytes.fetch_add(unsaved, Ordering::AcqRel);
+            self.health.fail(&error, "save the index")
+        })
+    }
+
+    /// Removes the segments before the number `checkpoint` that have no records. A start does not look for them, whatever a
+    /// power failure undoes. Must run on the flushes lane.
+    fn remove_empty_segments(&self, checkpoint: u32) -> Result<(), KeyValueError> {
+        if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        let mut used: BTreeSet<u32> = self.index.segment_uses()?.into_keys().collect();
+        used.extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
+        let mut tail = self.allocator.tail.lock();
+        if tail.segment().is_some_and(|last| !used.contains(&last.number)) && self.claims.first_region().is_none() {
+            tail.end_segment();
+        }
+        drop(tail);
+        let numbers = Segments::numbers(&*self.disk).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot list the segments");
+            self.may_have_empty_segments.store(true, Ordering::Release);
+            Vec::new()
+        });
+        for number in numbers.into_iter().filter(|number| !used.contains(number)) {
+            let removed = if number < checkpoint { self.segments.remove(number) } else { Ok(()) };
+            if let Err(error) = &removed {
+                tracing::warn!(%error, segment = number, "cannot remove an empty segment");
+            }
+            if number >= checkpoint || removed.is_err() {
+                self.may_have_empty_segments.store(true, Ordering::Release);
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves the index and unlocks the data directory. Called once, when a closing store has finished all other work.
+    pub fn finish(&self) {
+        if self.save_checkpoint().is_ok() {
+            self.allocator.tail.lock().trim();
+        }
+        self.lock.lock().take();
+    }
+
+    /// Returns the load of the chunk store, which heartbeats report to the metadata leader.
+    pub fn load(&self) -> StorageLoad {
+        let totals = *self.totals.lock();
+        let (capacity_bytes, available_bytes) = self.allocator.space.capacity_and_available();
+        let disk_hangs = self.health.is_hanging();
+        StorageLoad {
+            file_system: self.disk.file_system(),
+            capacity_bytes,
+            available_bytes,
+            chunk_bytes: totals.bytes,
+            chunk_count: totals.chunks,
+            writes: u32::try_from(self.claims.writers()).unwrap_or(u32::MAX),
+            reads: self.reads.open.load(Ordering::Relaxed),
+            refuses_chunks: self.health.check().is_err()
+                || disk_hangs
+                || available_bytes < u64::from(CHUNK_BYTES_DEFAULT),
+            disk_hangs,
+            ..StorageLoad::default()
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Creates a new cluster: agrees on its members, elects this node, and writes the first entry.
+
+use super::RaftFailure;
+use super::introductions::Introductions;
+use super::local_member::LocalMember;
+use super::types::{Member, MemberId};
+use super::wire::Introduction;
+use super::writer::LogWriter;
+use dfs_core::id::{ClusterId, NodeId, NodeName};
+use dfs_core::meta::Initialise;
+use dfs_core::settings::{ClusterSettings, InvalidSettings};
+use dfs_core::token::TokenSecret;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{InitializeError, RaftError};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Maximum time for the first election and the first entry of a new cluster.
+const INITIALISE_WAIT: Duration = Duration::from_secs(10);
+
+/// Why a new cluster cannot be initialised.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InitialiseError {
+    /// This metadata node already belongs to a cluster.
+    #[error("this metadata node belongs to a cluster already; initialising is done once")]
+    AlreadyInitialised,
+    /// The list of members does not include this node, or has another address for it.
+    #[error("the members do not include this node at its own address")]
+    NotAMember,
+    /// The settings of the new cluster contradict each other.
+    #[error(transparent)]
+    Settings(#[from] InvalidSettings),
+    /// A member did not respond in time. Retry on the same node.
+    #[error("{} did not respond; start all members, then initialise again on this node", NodeName::metadata(*.0))]
+    NoResponse(NodeId),
+    /// A member already belongs to a cluster.
+    #[error("{} belongs to a cluster already; check its address, and keep its data directory", NodeName::metadata(*.0))]
+    MemberInUse(NodeId),
+    /// Most members have lost their logs since an earlier attempt to initialise this cluster. Start all members with
+    /// empty data directories.
+    #[error("the data directories of most members have changed since an earlier attempt; start all with empty ones")]
+    OtherLogs,
+    /// The members did not elect a leader in time. Retry on the same node.
+    #[error("the members elected no leader; check that they can reach each other, then initialise again on this node")]
+    NoMajority,
+    /// Raft stopped during the initialisation.
+    #[error(transparent)]
+    Failed(#[from] RaftFailure),
+}
+
+/// The parts of the engine that create a cluster.
+pub(super) struct Initialisation<'e> {
+    pub(super) local: &'e LocalMember,
+    pub(super) writer: &'e LogWriter,
+    pub(super) introductions: &'e Introductions,
+}
+
+impl Initialisation<'_> {
+    /// Creates a cluster of the metadata nodes `members`. They must be running, and must not belong to a cluster. After
+    /// [`InitialiseError::NoResponse`] or [`InitialiseError::NoMajority`], retry on the same node.
+    pub(super) async fn initialise(
+        &self,
+        members: BTreeMap<NodeId, SocketAddr>,
+        cluster: ClusterId,
+        settings: ClusterSettings,
+        secret: TokenSecret,
+    ) -> Result<(), InitialiseError> {
+        settings.check()?;
+        if self.local.is_initialised() {
+            return Err(InitialiseError::AlreadyInitialised);
+        }
+        if members.get(&self.local.member().node) != Some(&self.local.address) {
+            return Err(InitialiseError::NotAMember);
+        }
+        let nodes = self.identify(&members, INITIALISE_WAIT).await?;
+        match self.local.raft().initialize(nodes.clone()).await {
+            Ok(()) => {}
+            // An earlier attempt may have set only the members. This attempt continues with the first entry.
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
+                let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
+                let present = membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
+                if present * 2 <= membership.voter_ids().count() {
+                    return Err(InitialiseError::OtherLogs);
+                }
+            }
+            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => return Err(InitialiseError::NotAMember),
+            Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),
+        }
+        // If this fails, Raft has stopped, which the next step notices.
+        let _ = self.local.raft().trigger().elect(true).await;
+        let command = Initialise { cluster, settings, secret };
+        self.introductions.initialises.store(true, Ordering::Relaxed);
+        let written = timeout(INITIALISE_WAIT, self.write_first(command)).await;
+        self.introductions.initialises.store(false, Ordering::Relaxed);
+        written.map_err(|_| InitialiseError::NoMajority)?
+    }
+
+    /// Waits until this metadata node is the leader, then writes the first entry.
+    async fn write_first(&self, command: Initialise) -> Result<(), InitialiseError> {
+        let mut states = self.local.states.subscribe();
+        loop {
+            let changed = states.wait_for(|state| state.leads() || state.cluster.is_some() || state.running.is_err());
+            let Ok(changed) = timeout(Duration::from_secs(1), changed).await else {
+                // Another member leads, and hands over when it hears this.
+                self.introductions.introduce_to_all().await;
+                continue;
+            };
+            let state = changed.map_err(|_| RaftFailure::Stopped)?.clone();
+            state.running?;
+            if state.cluster.is_some() {
+                return Err(InitialiseError::AlreadyInitialised);
+            }
+            match self.writer.write(command.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(refusal) if refusal.is_retryable() => sleep(Duration::from_millis(50)).await,
+                // The command is refused only if another cluster was created meanwhile.
+                Err(_) => return Err(InitialiseError::AlreadyInitialised),
+            }
+        }
+    }
+
+    /// Asks the nodes of a new cluster who they are, until `wait` has passed.
+    ///
+    /// # Errors
+    /// A node does not respond, or belongs to a cluster already.
+    async fn identify(
+        &self,
+        nodes: &BTreeMap<NodeId, SocketAddr>,
+        wait: Duration,
+    ) -> Result<BTreeMap<MemberId, Member>, InitialiseError> {
+        let deadline = Instant::now() + wait;
+        let mut members = BTreeMap::from([(self.local.member(), Member { address: self.local.address })]);
+        let mut missing: VecDeque<_> = nodes.iter().filter(|(node, _)| **node != self.local.member().node).collect();
+        while let Some((node, address)) = missing.pop_front() {
+            match self.introductions.introduce(*address, Some(*node)).await {
+                Some(Introduction { cluster: Some(_), .. }) => return Err(InitialiseError::MemberInUse(*node)),
+                Some(Introduction { member, address, .. }) => {
+                    members.insert(member, Member { address });
+                }
+                None if Instant::now() >= deadline => return Err(InitialiseError::NoResponse(*node)),
+                None => {
+                    missing.push_back((node, address));
+                    sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+        Ok(members)
+    }
+}

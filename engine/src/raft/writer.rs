@@ -1,0 +1,117 @@
+//! Writes commands to the replicated log, and waits for their outcomes.
+
+use super::local_member::LocalMember;
+use super::pending_write::{PendingWrite, PendingWrites, WriteEnd, propose};
+use super::types::TypeConfig;
+use crate::batcher::{BatchWaits, Batcher};
+use dfs_core::id::NodeName;
+use dfs_core::meta::{self, ConfirmPosition, Entry, LogCommand, Outcome};
+use dfs_core::position::LogPosition;
+use dfs_core::refusal::Refusal;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Time without an acknowledgement from a quorum after which a leader refuses writes. Another leader has probably been
+/// elected, and new entries would only fill the log.
+const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How long new entries wait to be appended together. With slow disks or long distances, several batches are under way.
+const PROPOSAL_WAITS: BatchWaits = BatchWaits { turn: Duration::from_millis(5), items: Duration::from_millis(2) };
+/// Interval at which a caller that waits for a write checks that this metadata node still leads with a quorum.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum time that a caller waits while no entry is applied. The write may still be applied later.
+const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+
+/// The writes of this metadata node while it leads.
+pub(super) struct LogWriter {
+    local: Arc<LocalMember>,
+    writes: PendingWrites,
+    proposals: Batcher<(Entry, WriteEnd)>,
+}
+
+impl LogWriter {
+    pub(super) fn new(local: Arc<LocalMember>) -> LogWriter {
+        let proposals = Batcher::new(&local.network.scope, PROPOSAL_WAITS);
+        LogWriter { local, writes: PendingWrites::default(), proposals }
+    }
+
+    /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
+    /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
+    pub(super) async fn write<C: LogCommand>(&self, command: C) -> Result<C::Outcome, Refusal> {
+        let entry = {
+            let state = self.local.states.borrow();
+            self.local.check_leads(&state)?;
+            let time = self.local.clock.read(state.term, state.cluster_time);
+            Entry { time, leadership: self.local.clock.leadership(state.term), command: command.into() }
+        };
+        entry.check_size()?;
+        self.check_quorum()?;
+        let (write, end) = self.writes.join(entry.command.request_digest())?;
+        if let Some(end) = end {
+            // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
+            let raft = self.local.raft();
+            self.proposals.add((entry, end), |writes| propose(raft, writes));
+        }
+        C::outcome(self.result_of(write).await?).ok_or(Refusal::Internal)
+    }
+
+    /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.
+    pub(super) fn check_leadership(&self) -> Result<(), Refusal> {
+        self.local.check_leads(&self.local.states.borrow())?;
+        self.check_quorum()
+    }
+
+    fn check_quorum(&self) -> Result<(), Refusal> {
+        // While the disks of the other members are busy with entries, they acknowledge these instead of heartbeats.
+        let has_quorum = self.writes.has_committed_within(QUORUM_SILENCE_MAX)
+            || has_quorum(&self.local.raft().metrics().borrow_watched());
+        if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
+    }
+
+    /// Waits for the result of a write for as long as this metadata node leads with a quorum and applies entries.
+    async fn result_of(&self, mut write: PendingWrite) -> Result<Outcome, Refusal> {
+        let mut progress: Option<(u64, Instant)> = None;
+        loop {
+            match timeout(CHECK_INTERVAL, write.wait_for(Option::is_some)).await {
+                Ok(Ok(result)) => return result.clone().unwrap_or(Err(Refusal::Internal)),
+                Ok(Err(_)) => return Err(Refusal::Stopping),
+                Err(_) => self.check_leadership()?,
+            }
+            let applied = self.local.state().applied;
+            match progress {
+                Some((last, since)) if last == applied => {
+                    if since.elapsed() >= STANDSTILL_MAX {
+                        return Err(Refusal::Unavailable);
+                    }
+                }
+                _ => progress = Some((applied, Instant::now())),
+            }
+        }
+    }
+
+    /// Checks that the metadata is not known to be an old copy.
+    pub(super) fn check_history(&self) -> Result<(), Refusal> {
+        self.local.network.machine.history().outdated_by.map_or(Ok(()), |_| Err(Refusal::RecoveryNeeded))
+    }
+
+    /// Checks that this leader has a position that `witness` knows to be committed. Otherwise, stops the metadata.
+    pub(super) async fn confirm_position(&self, witness: NodeName, position: LogPosition) -> Result<(), Refusal> {
+        self.check_history()?;
+        if self.local.read_local(move |view| meta::has_position(view, position)).await?
+            || self.write(ConfirmPosition { witness, position }).await?
+        {
+            return Ok(());
+        }
+        tracing::error!("{witness} has seen newer metadata: {}", Refusal::RecoveryNeeded);
+        Err(Refusal::RecoveryNeeded)
+    }
+}
+
+/// Returns true if a quorum has acknowledged this leader recently.
+fn has_quorum(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    let alone = metrics.membership_config.voter_ids().count() <= 1;
+    // A leader without any acknowledgement has just been elected.
+    alone || metrics.last_quorum_acked.is_none_or(|at| at.elapsed() < QUORUM_SILENCE_MAX)
+}

@@ -3,7 +3,7 @@
 use dfs_client::{ClientError, FileName};
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
-use fuser::Errno;
+use rustix::io::Errno;
 use std::io;
 
 /// Why a cluster cannot be mounted or unmounted.
@@ -41,24 +41,24 @@ pub enum MountError {
 /// Returns the error number for a program. Logs the error if the number does not explain it.
 pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     match error.into() {
-        ClientError::NotFound { .. } => Errno::ENOENT,
-        ClientError::NameExists { .. } => Errno::EEXIST,
-        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound) => Errno::ESTALE,
+        ClientError::NotFound { .. } => Errno::NOENT,
+        ClientError::NameExists { .. } => Errno::EXIST,
+        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound) => Errno::STALE,
         ClientError::Name(InvalidName::TooLong | InvalidName::ComponentTooLong)
-        | ClientError::Refused(Refusal::NameTooLong) => Errno::ENAMETOOLONG,
-        ClientError::Name(_) => Errno::EILSEQ,
-        ClientError::Refused(Refusal::NameConflict) => Errno::ENOTDIR,
-        ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::ENOTEMPTY,
-        ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::ENOSPC,
-        ClientError::Refused(Refusal::NotPermitted) => Errno::EACCES,
+        | ClientError::Refused(Refusal::NameTooLong) => Errno::NAMETOOLONG,
+        ClientError::Name(_) => Errno::ILSEQ,
+        ClientError::Refused(Refusal::NameConflict) => Errno::NOTDIR,
+        ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::NOTEMPTY,
+        ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
+        ClientError::Refused(Refusal::NotPermitted) => Errno::ACCESS,
         error => {
             tracing::warn!(%error, "an operation fails with EIO");
-            Errno::EIO
+            Errno::IO
         }
     }
 }
 
 /// Like [`errno`], for a file that was found before. If it is gone, the kernel looks up its name again.
 pub(crate) fn stale_errno(error: ClientError) -> Errno {
-    if matches!(error, ClientError::NotFound { .. }) { Errno::ESTALE } else { errno(error) }
+    if matches!(error, ClientError::NotFound { .. }) { Errno::STALE } else { errno(error) }
 }

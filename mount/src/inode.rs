@@ -3,11 +3,12 @@
 //! A stored file gets an even number from its origin, which is the same in every mount, unless another inode has it. All other
 //! numbers are odd, and come from a counter. An inode exists while the kernel, a handle or a child refers to it.
 
+use crate::interface::InodeNumber;
 use crate::limit::{INODE_OVERHEAD_BYTES, INODES_BYTES_MAX};
 use crate::state::InodeState;
 use crate::volume::UploadStream;
-use fuser::{Errno, INodeNo};
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedMutexGuard;
@@ -20,7 +21,7 @@ pub type WriteLock = OwnedMutexGuard<Option<UploadStream>>;
 type UsedNumbers = Arc<Mutex<BTreeSet<u64>>>;
 
 pub struct Inode {
-    pub number: INodeNo,
+    pub number: InodeNumber,
     pub state: Mutex<InodeState>,
     /// The directory and the name in it, also after the inode has lost this name. The root has none.
     place: Mutex<Option<(Arc<Inode>, String)>>,
@@ -114,7 +115,7 @@ impl InodeTable {
         self.created += 1;
         let (place, children, stream) = Default::default();
         Arc::new(Inode {
-            number: INodeNo(number),
+            number: InodeNumber(number),
             numbers: Arc::clone(&self.numbers),
             state: Mutex::new(state),
             place,
@@ -123,8 +124,8 @@ impl InodeTable {
         })
     }
 
-    pub fn get(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
-        self.known.get(&number.0).map(|known| Arc::clone(&known.inode)).ok_or(Errno::ESTALE)
+    pub fn get(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
+        self.known.get(&number.0).map(|known| Arc::clone(&known.inode)).ok_or(Errno::STALE)
     }
 
     /// Counts a reply that gives the inode to the kernel.
@@ -141,8 +142,8 @@ impl InodeTable {
         (known.lookups, known.bytes) = (known.lookups + 1, bytes);
     }
 
-    pub fn forget(&mut self, number: INodeNo, lookups: u64) {
-        let Some(known) = self.known.get_mut(&number.0).filter(|_| number != INodeNo::ROOT) else { return };
+    pub fn forget(&mut self, number: InodeNumber, lookups: u64) {
+        let Some(known) = self.known.get_mut(&number.0).filter(|_| number != InodeNumber::ROOT) else { return };
         known.lookups = known.lookups.saturating_sub(lookups);
         if known.lookups == 0 {
             self.bytes -= known.bytes;
@@ -152,7 +153,7 @@ impl InodeTable {
 
     /// Returns names that the kernel should forget, with their directories, if the inodes use too much memory.
     /// Directories come last, because `getcwd` fails in one whose name is forgotten.
-    pub fn surplus(&self) -> Vec<(INodeNo, String)> {
+    pub fn surplus(&self) -> Vec<(InodeNumber, String)> {
         let (mut bytes, mut names) = (self.bytes, Vec::new());
         for (is_directory, limit) in [(false, INODES_BYTES_MAX / 4 * 3), (true, INODES_BYTES_MAX)] {
             for known in self.known.values() {

@@ -7,7 +7,7 @@ use dfs_client::{FileInfo, FileName, FileSnapshot, Replace};
 use dfs_core::merge::fits_in_place;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, ExtendedAttributes, FileAttributes, ListEntry};
-use fuser::Errno;
+use rustix::io::Errno;
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl InodeState {
             is_unlinked: false,
             handles: 0,
             writers: 0,
-            losses: (0, Errno::EIO),
+            losses: (0, Errno::IO),
             generation: 0,
             cached_generation: 0,
             known_since: now,

@@ -17,6 +17,7 @@ pub use store::UploadStream;
 
 use crate::error::{MountError, errno};
 use crate::inode::{Inode, InodeTable};
+use crate::interface::{InodeNumber, KernelCache};
 use crate::limit::{
     CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX,
     STREAMS_MAX,
@@ -27,10 +28,10 @@ use dfs_client::{Client, FileName, World};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, ListEntry};
 use dfs_transport::world::Lane;
-use fuser::{Errno, INodeNo, Notifier};
 use futures_util::future::join_all;
 use handle::HandleTable;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -42,7 +43,7 @@ pub struct Volume {
     pub settings: MountSettings,
     pub client: Client,
     /// Its calls wait for other requests of the kernel, so they never run on the thread of the tasks.
-    pub notifier: OnceLock<Notifier>,
+    pub kernel: OnceLock<Arc<dyn KernelCache>>,
     pub inodes: Mutex<InodeTable>,
     pub files: HandleTable<OpenFile>,
     pub directories: HandleTable<tokio::sync::Mutex<OpenDirectory>>,
@@ -88,7 +89,7 @@ impl Volume {
             world: world.clone(),
             settings,
             client,
-            notifier: OnceLock::new(),
+            kernel: OnceLock::new(),
             inodes: Mutex::new(inodes),
             files: HandleTable::new(),
             directories: HandleTable::new(),
@@ -108,7 +109,7 @@ impl Volume {
         }))
     }
 
-    pub fn inode(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
+    pub fn inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         self.inodes.lock().get(number)
     }
 
@@ -131,7 +132,7 @@ impl Volume {
 
     /// Returns true if the inode is the root of the cluster, which has no name and no stored attributes.
     fn is_cluster_root(&self, inode: &Inode) -> bool {
-        inode.number == INodeNo::ROOT && self.settings.prefix.is_none()
+        inode.number == InodeNumber::ROOT && self.settings.prefix.is_none()
     }
 
     /// Returns the open files with changes that are not stored yet.
@@ -173,9 +174,8 @@ impl Volume {
             sleep(CACHE_TIME / 5).await;
             self.trim_files();
             let names = self.inodes.lock().surplus();
-            if let Some(notifier) = self.notifier.get().filter(|_| !names.is_empty()).cloned() {
-                let forget =
-                    move |(parent, name): &(INodeNo, String)| drop(notifier.inval_entry(*parent, name.as_ref()));
+            if let Some(kernel) = self.kernel.get().filter(|_| !names.is_empty()).cloned() {
+                let forget = move |(parent, name): &(InodeNumber, String)| kernel.drop_name(*parent, name);
                 let _ = self.world.scope.blocking(move || names.iter().for_each(forget)).await;
             }
         }

@@ -8,6 +8,7 @@ use crate::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::history::Outcome;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
+use crate::mount::TREE_ACTS_LIKE_A_FILE_SYSTEM;
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, sleep};
 pub const PROMISES: &[(&str, &str)] = &[
     (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
     (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
+    (TREE_ACTS_LIKE_A_FILE_SYSTEM, "A model of a file system explains every call of two mounts and the plain client."),
     (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),
     (VERSIONS_ARE_NOT_MIXED, "A reader never gets bytes of two versions of a file, even if it is replaced meanwhile."),
     (ONLY_WRITTEN_DATA_IS_SEEN, "Users see only files, directories and uploads that a user has created."),

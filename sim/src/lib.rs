@@ -23,6 +23,7 @@ mod invariant;
 pub mod key_value;
 mod life;
 mod linearizability;
+mod mount;
 mod network;
 pub mod offload;
 mod operator;

@@ -1,4 +1,4 @@
-//! The `life` scenario: users work on a random cluster while random faults come and go.
+//! The `life` scenario: users and two mounts work on a random cluster while random faults come and go.
 //!
 //! A run consists of rounds. After each round all faults are undone, and the cluster must become healthy within a limit
 //! of virtual time: all operations end, and all missing copies are made. At the end every file is read, and the history
@@ -10,6 +10,7 @@ use crate::fault::{Fault, FaultKind};
 use crate::final_checks::{check_every_file, wait_until_replicated};
 use crate::history::Outcome;
 use crate::inspect::InspectionDepth;
+use crate::mount::SharedTree;
 use crate::operator;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
@@ -111,13 +112,17 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     if plan.changes_settings {
         switch_windows(judge, DetectionWindows::DEFAULT).await?;
     }
+    let machines: Vec<_> = users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
+    let mut tree = SharedTree::start(&machines, true).await?;
+    let programs = run_programs(&mut tree, world.random("tree"), &gate);
     let faults = async {
         let outcome = rounds(&mut cluster, judge, &mut random, &plan, &gate, deadline).await;
         gate.is_over.set(true);
         outcome
     };
-    tokio::try_join!(futures_util::future::try_join_all(work), faults)?;
+    tokio::try_join!(futures_util::future::try_join_all(work), programs, faults)?;
     wait_until_replicated(&cluster, judge).await?;
+    tree.finish().await?;
     if plan.moves_copies {
         operator::until_balanced(judge).await?;
     }
@@ -297,6 +302,26 @@ async fn inject_faults(
             cluster.defects().check_status(judge.user.client()).await?;
         }
         if begins { cluster.inject(fault).await? } else { cluster.undo(fault).await? }
+    }
+    Ok(())
+}
+
+/// Makes calls on the shared tree until `gate` ends the work. No file stays open while it is closed.
+async fn run_programs(tree: &mut SharedTree<'_>, mut random: Random, gate: &WorkGate) -> Verdict {
+    let is_open = || !gate.is_closed.get() && !gate.is_over.get();
+    while !gate.is_over.get() {
+        gate.busy.set(gate.busy.get() + 1);
+        while is_open() {
+            tree.step(&mut random).await?;
+            // Most calls follow each other within the time for which a kernel caches.
+            let pause_ms = if random.chance(800_000) { 20 } else { 8_000 };
+            sleep(Duration::from_millis(random.within(0..=pause_ms))).await;
+        }
+        tree.close_all().await?;
+        gate.busy.set(gate.busy.get() - 1);
+        while gate.is_closed.get() && !gate.is_over.get() {
+            sleep(Duration::from_secs(1)).await;
+        }
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ mod fault;
 mod history;
 mod losses;
 mod metadata;
+mod mount;
 mod nodes;
 mod operation;
 mod operator;

@@ -17,6 +17,7 @@ mod member_copies;
 mod member_disks;
 mod members;
 mod metadata;
+mod mounts;
 mod names;
 mod operators;
 mod placement;
@@ -36,7 +37,7 @@ use crate::inspect::InspectionDepth;
 use crate::scenario::alive_tasks;
 use crate::stage::Stage;
 use crate::test_cluster::TestCluster;
-use crate::verdict::Verdict;
+use crate::verdict::{Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_core::settings::ClusterSettings;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -54,6 +55,8 @@ pub struct Story {
     large_chunks: bool,
     nodes_per_host: u64,
     known_metadata: &'static [&'static [u64]],
+    /// The promise that the story breaks because of a known bug.
+    broken_promise: Option<&'static str>,
     script: Box<Script>,
 }
 
@@ -67,6 +70,7 @@ fn story(name: &'static str, metadata: u64, storage: u64, script: impl AsyncFn(&
         large_chunks: false,
         nodes_per_host: 1,
         known_metadata: &[],
+        broken_promise: None,
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
     }
 }
@@ -98,6 +102,7 @@ impl Story {
             member_copies::all(),
             member_disks::all(),
             names::all(),
+            mounts::all(),
             uploads::all(),
             interrupted::all(),
             crowds::all(),
@@ -130,6 +135,11 @@ impl Story {
     /// Sets the sentence that says what the story shows.
     fn shows(self, sentence: &'static str) -> Story {
         Story { sentence, ..self }
+    }
+
+    /// Marks a story that shows a known bug. It succeeds only if it breaks this promise, so the fix has to remove the mark.
+    fn is_known_to_break(self, promise: &'static str) -> Story {
+        Story { broken_promise: Some(promise), ..self }
     }
 
     /// Lets the story begin before all nodes have joined the cluster.
@@ -192,7 +202,13 @@ impl Story {
         }
         let cluster = Mutex::new(cluster);
         let stage = Stage::new(&cluster, &works);
-        stage.run((self.script)(&stage)).await?;
+        match (stage.run((self.script)(&stage)).await, self.broken_promise) {
+            (Err(error), Some(promise)) if Failure::of(&error).promise == promise => {
+                shared.trace.record("known-bug", format_args!("{}", Failure::of(&error).detail));
+            }
+            (Ok(()), Some(promise)) => return Err(Failure::correctness(promise, "the known bug does not show").into()),
+            (played, _) => played?,
+        }
         drop(stage);
         let mut cluster = cluster.into_inner();
         cluster.recover_all().await?;

@@ -23,7 +23,7 @@ use crate::network::{Link, SimNetwork};
 use crate::offload::WorkDelays;
 use crate::oracle::Oracle;
 use crate::process::Process;
-use crate::random::Random;
+use crate::random::{Random, Seed};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::trace::Trace;
 use crate::verdict::{AnyError, Failure, Tally, Verdict};
@@ -357,6 +357,11 @@ impl TestCluster {
         self.tally.checked(ACTORS_STAY, 1);
         self.tally.checked(NO_TASK_IS_LEFT, 1);
         self.cluster.shut_down(users, tasks_before, ending).await
+    }
+
+    /// Returns a new generator of random numbers that depends on the seed of the run.
+    pub fn fork_random(&mut self) -> Random {
+        Seed::new(self.random.number()).random()
     }
 
     /// Checks that no node has stopped without an injected fault that explains it.

@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client"]),
     ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes"]),
-    ("dfs-sim", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes"]),
+    ("dfs-sim", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-mount", "dfs-nodes"]),
     ("dfs-tests", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli"]),
 ];
 
@@ -114,4 +114,12 @@ fn folders_do_not_use_the_folders_above_them() {
     ] {
         others.iter().for_each(|other| assert_absent(&root.join(folder), &format!("crate::{other}::")));
     }
+}
+
+/// The simulator runs the logic of the mount, so that must work without a kernel.
+#[test]
+fn only_one_folder_of_the_mount_uses_fuser() {
+    let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../mount/src")).expect("the sources");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths.filter(|path| !path.ends_with("kernel")).for_each(|path| assert_absent(&path, "fuser::"));
 }

@@ -1,26 +1,22 @@
 //! Turns the results of operations into replies to the kernel.
 
-use crate::inode::Inode;
-use crate::limit::CACHE_TIME;
-use crate::volume::{OpenDirectory, OpenFile, Volume};
+use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
+use crate::{Attributes, DirectoryPage, Entry, FileKind, HandleNumber, Opened, SpaceUse};
 use bytes::Bytes;
 use dfs_core::limit::COMPONENT_BYTES_MAX;
-use dfs_core::wire::metadata::ClusterSummary;
 use fuser::{
-    Errno, FileHandle, FopenFlags, Generation, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
 };
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::OwnedMutexGuard;
+use rustix::io::Errno;
 
 /// An inode number never belongs to two files.
 const GENERATION: Generation = Generation(0);
+const BLOCK_BYTES: u32 = 4096;
 
-pub trait Reply: Send + 'static {
-    type Value: Send;
-
-    fn send(self, volume: &Volume, outcome: Result<Self::Value, Errno>);
+/// A reply that can carry a `T`.
+pub trait Reply<T>: Send + 'static {
+    fn send(self, outcome: Result<T, Errno>);
 }
 
 pub struct XattrValue {
@@ -31,14 +27,12 @@ pub struct XattrValue {
 
 macro_rules! replies {
     ($($reply:ty: $value:ty => $send:expr;)+) => {$(
-        impl Reply for $reply {
-            type Value = $value;
-
-            fn send(self, volume: &Volume, outcome: Result<$value, Errno>) {
-                let send: fn($reply, &Volume, $value) = $send;
+        impl Reply<$value> for $reply {
+            fn send(self, outcome: Result<$value, Errno>) {
+                let send: fn($reply, $value) = $send;
                 match outcome {
-                    Ok(value) => send(self, volume, value),
-                    Err(error) => self.error(error),
+                    Ok(value) => send(self, value),
+                    Err(error) => self.error(fuser::Errno::from_i32(error.raw_os_error())),
                 }
             }
         }
@@ -46,50 +40,78 @@ macro_rules! replies {
 }
 
 replies! {
-    ReplyEmpty: () => |reply, _, ()| reply.ok();
-    ReplyData: Bytes => |reply, _, bytes| reply.data(&bytes);
-    ReplyWrite: u32 => |reply, _, length| reply.written(length);
-    ReplyOpen: (FopenFlags, FileHandle) => |reply, _, (flags, handle)| reply.opened(handle, flags);
-    ReplyAttr: Arc<Inode> => |reply, volume, inode| reply.attr(&CACHE_TIME, &volume.attributes(&inode));
-    ReplyEntry: Arc<Inode> => entry;
-    ReplyCreate: OpenFile => created;
-    ReplyDirectoryPlus: (OwnedMutexGuard<OpenDirectory>, u64) => entries;
-    ReplyStatfs: ClusterSummary => space;
+    ReplyEmpty: () => |reply, ()| reply.ok();
+    ReplyData: Bytes => |reply, bytes| reply.data(&bytes);
+    ReplyWrite: u32 => ReplyWrite::written;
+    ReplyOpen: Opened => |reply, file| reply.opened(FileHandle(file.handle.0), flags(file));
+    ReplyOpen: HandleNumber => |reply, directory| reply.opened(FileHandle(directory.0), FopenFlags::empty());
+    ReplyAttr: Attributes => |reply, inode| reply.attr(&CACHE_TIME, &attributes(inode));
+    ReplyEntry: Entry => entry;
+    ReplyCreate: (Entry, Opened) => created;
+    ReplyDirectoryPlus: DirectoryPage => entries;
+    ReplyStatfs: SpaceUse => space;
     ReplyXattr: XattrValue => extended;
 }
 
-/// The kernel must not cache the name of a file. So each `open` has a lookup, which is its only request to the cluster.
-fn entry(reply: ReplyEntry, volume: &Volume, inode: Arc<Inode>) {
-    let name_time = if inode.state.lock().is_directory() { CACHE_TIME } else { Duration::ZERO };
-    volume.inodes.lock().remember(&inode);
-    reply.entry_with_ttls(&CACHE_TIME, &name_time, &volume.attributes(&inode), GENERATION);
+fn attributes(inode: Attributes) -> FileAttr {
+    let time = inode.modified.into();
+    FileAttr {
+        ino: INodeNo(inode.number.0),
+        size: inode.size,
+        blocks: inode.stored_bytes.div_ceil(512),
+        atime: time,
+        mtime: time,
+        ctime: time,
+        crtime: time,
+        kind: match inode.kind {
+            FileKind::File => FileType::RegularFile,
+            FileKind::Directory => FileType::Directory,
+            FileKind::Link => FileType::Symlink,
+        },
+        perm: inode.mode,
+        nlink: inode.links,
+        uid: inode.owner.user,
+        gid: inode.owner.group,
+        rdev: 0,
+        blksize: if inode.kind == FileKind::Directory { BLOCK_BYTES } else { REQUEST_BYTES_MAX as u32 },
+        flags: 0,
+    }
 }
 
-fn created(reply: ReplyCreate, volume: &Volume, file: OpenFile) {
-    let (attributes, flags) = (volume.attributes(&file.inode), file.flags());
-    volume.inodes.lock().remember(&file.inode);
-    reply.created(&Duration::ZERO, &attributes, GENERATION, volume.files.insert(file), flags);
+fn flags(file: Opened) -> FopenFlags {
+    let mut flags = FopenFlags::FOPEN_KEEP_CACHE;
+    flags.set(FopenFlags::FOPEN_DIRECT_IO, file.is_direct);
+    flags.set(FopenFlags::FOPEN_NOFLUSH, !file.needs_flush);
+    flags
 }
 
-fn entries(mut reply: ReplyDirectoryPlus, volume: &Volume, (directory, offset): (OwnedMutexGuard<OpenDirectory>, u64)) {
-    volume.list(&directory, offset, |next, name, time, attributes| {
-        reply.add(attributes.ino, next, name, &time, attributes, GENERATION)
+fn entry(reply: ReplyEntry, entry: Entry) {
+    reply.entry_with_ttls(&entry.attributes_valid, &entry.name_valid, &attributes(entry.attributes), GENERATION);
+}
+
+fn created(reply: ReplyCreate, (entry, file): (Entry, Opened)) {
+    let valid = entry.name_valid.min(entry.attributes_valid);
+    reply.created(&valid, &attributes(entry.attributes), GENERATION, FileHandle(file.handle.0), flags(file));
+}
+
+fn entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
+    page.fill(|next, name, entry| {
+        let (valid, attributes) = (entry.name_valid.min(entry.attributes_valid), attributes(entry.attributes));
+        reply.add(attributes.ino, next, name, &valid, &attributes, GENERATION)
     });
     reply.ok();
 }
 
-/// Reports how much fits into files with the cluster's number of copies.
-fn space(reply: ReplyStatfs, _: &Volume, cluster: ClusterSummary) {
-    const BLOCK_BYTES: u32 = 4096;
+fn space(reply: ReplyStatfs, space: SpaceUse) {
     let blocks = |bytes: u64| bytes / u64::from(BLOCK_BYTES);
-    let (total, free) = (blocks(cluster.usable.total_bytes), blocks(cluster.usable.free_bytes));
-    reply.statfs(total, free, free, cluster.files + free, free, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
+    let (total, free) = (blocks(space.total_bytes), blocks(space.free_bytes));
+    reply.statfs(total, free, free, space.files + free, free, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
 }
 
-fn extended(reply: ReplyXattr, _: &Volume, XattrValue { bytes, room }: XattrValue) {
+fn extended(reply: ReplyXattr, XattrValue { bytes, room }: XattrValue) {
     match room {
         0 => reply.size(bytes.len() as u32),
-        _ if bytes.len() > room as usize => reply.error(Errno::ERANGE),
+        _ if bytes.len() > room as usize => reply.error(fuser::Errno::ERANGE),
         _ => reply.data(&bytes),
     }
 }

@@ -3,42 +3,34 @@
 use super::{OpenFile, Volume};
 use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
-use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
+use crate::interface::{Attributes, FileKind};
+use crate::limit::CACHE_TIME;
 use crate::state::StoredEntry;
 use dfs_client::{ClientError, FileTarget};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange};
-use fuser::{Errno, FileAttr, FileType};
+use rustix::io::Errno;
 use std::sync::Arc;
 
 impl Volume {
     /// Returns the attributes for the kernel, with the changes that are not stored yet.
-    pub fn attributes(&self, inode: &Inode) -> FileAttr {
+    pub fn attributes(&self, inode: &Inode) -> Attributes {
         let state = inode.state.lock();
         let (attributes, size) = (state.shown_attributes(), state.size());
         let (kind, mode) = match (state.is_directory(), attributes.is_link) {
-            (true, _) => (FileType::Directory, 0o755),
-            (false, true) => (FileType::Symlink, 0o777),
-            (false, false) => (FileType::RegularFile, 0o644),
+            (true, _) => (FileKind::Directory, 0o755),
+            (false, true) => (FileKind::Link, 0o777),
+            (false, false) => (FileKind::File, 0o644),
         };
         let stored = state.file().filter(|_| !state.has_changes()).map_or(size, |file| file.info.stored_bytes);
-        let (owner, time) = (attributes.owner.unwrap_or(self.owner), attributes.modified.into());
-        FileAttr {
-            ino: inode.number,
-            size,
-            blocks: stored.min(size).div_ceil(512),
-            atime: time,
-            mtime: time,
-            ctime: time,
-            crtime: time,
+        Attributes {
+            number: inode.number,
             kind,
-            perm: attributes.mode.map_or(mode, u32::from) as u16,
-            // For a directory, 1 means that the number of subdirectories is unknown.
-            nlink: u32::from(!state.is_unlinked),
-            uid: owner.user,
-            gid: owner.group,
-            rdev: 0,
-            blksize: if state.is_directory() { 4096 } else { REQUEST_BYTES_MAX as u32 },
-            flags: 0,
+            size,
+            stored_bytes: stored.min(size),
+            modified: attributes.modified,
+            mode: attributes.mode.map_or(mode, u32::from) as u16,
+            links: u32::from(!state.is_unlinked),
+            owner: attributes.owner.unwrap_or(self.owner),
         }
     }
 
@@ -93,7 +85,7 @@ impl Volume {
         must_exist: Option<bool>,
     ) -> Result<(), Errno> {
         if self.is_cluster_root(inode) {
-            return Err(Errno::ENOTSUP);
+            return Err(Errno::NOTSUP);
         }
         let mut lock = inode.lock().await;
         if inode.state.lock().is_new() {
@@ -101,7 +93,7 @@ impl Volume {
         }
         let exists = inode.state.lock().extended.0.contains_key(&change.name);
         if must_exist == Some(!exists) {
-            return Err(if exists { Errno::EEXIST } else { Errno::NO_XATTR });
+            return Err(if exists { Errno::EXIST } else { Errno::NODATA });
         }
         self.store_attributes(inode, &lock, AttributeChange::default(), Some(change)).await
     }
@@ -119,7 +111,7 @@ impl Volume {
             if state.is_directory() {
                 change.modified.get_or_insert(state.shown_attributes().modified);
             }
-            let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::ENOSPC)?;
+            let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::NOSPC)?;
             (state.file().cloned(), changed, state.is_unlinked || self.is_cluster_root(inode))
         };
         if !is_local {

@@ -3,11 +3,12 @@
 use super::Volume;
 use super::read::ReadAhead;
 use crate::inode::Inode;
+use crate::interface::HandleNumber;
 use crate::state::{InodeState, StoredEntry, Validity};
 use dfs_core::wire::metadata::FileAttributes;
-use fuser::{Errno, FileHandle, FopenFlags};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,18 +22,18 @@ impl<T> HandleTable<T> {
         HandleTable(Mutex::default())
     }
 
-    pub fn insert(&self, open: T) -> FileHandle {
+    pub fn insert(&self, open: T) -> HandleNumber {
         let mut handles = self.0.lock();
         let number = handles.last_key_value().map_or(1, |(last, _)| last + 1);
         handles.insert(number, Arc::new(open));
-        FileHandle(number)
+        HandleNumber(number)
     }
 
-    pub fn get(&self, handle: FileHandle) -> Result<Arc<T>, Errno> {
-        self.0.lock().get(&handle.0).cloned().ok_or(Errno::EBADF)
+    pub fn get(&self, handle: HandleNumber) -> Result<Arc<T>, Errno> {
+        self.0.lock().get(&handle.0).cloned().ok_or(Errno::BADF)
     }
 
-    pub fn remove(&self, handle: FileHandle) {
+    pub fn remove(&self, handle: HandleNumber) {
         self.0.lock().remove(&handle.0);
     }
 
@@ -75,13 +76,6 @@ impl OpenFile {
             losses: state.losses.0,
             read_ahead: Default::default(),
         }
-    }
-
-    pub fn flags(&self) -> FopenFlags {
-        let mut flags = FopenFlags::FOPEN_KEEP_CACHE;
-        flags.set(FopenFlags::FOPEN_DIRECT_IO, self.is_direct);
-        flags.set(FopenFlags::FOPEN_NOFLUSH, !self.is_writer);
-        flags
     }
 
     /// Fails if changes of the file were lost since it was opened. So a repeated `fsync` never reports success for them.
@@ -141,17 +135,15 @@ impl Volume {
             let _lock = self.store(inode, lock).await?;
             validity = self.refresh(inode, true).await?;
         }
-        if validity == Validity::Superseded { Err(Errno::ESTALE) } else { Ok(()) }
+        if validity == Validity::Superseded { Err(Errno::STALE) } else { Ok(()) }
     }
 
     /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
     /// the caller must not hold its lock.
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
         let (number, generation) = (inode.number, inode.state.lock().generation);
-        if let Some(notifier) =
-            self.notifier.get().filter(|_| inode.state.lock().cached_generation < generation).cloned()
-        {
-            let _ = self.world.scope.blocking(move || notifier.inval_inode(number, 0, 0)).await;
+        if let Some(kernel) = self.kernel.get().filter(|_| inode.state.lock().cached_generation < generation).cloned() {
+            let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
             inode.state.lock().cached_generation = generation;
         }
     }
@@ -172,7 +164,7 @@ impl Volume {
 
     /// Drops a handle. Stores what a mapping has written after `close`, or what an interrupted `close` has left. Only the log
     /// gets errors.
-    pub async fn release(self: &Arc<Self>, handle: FileHandle) -> Result<(), Errno> {
+    pub async fn release(self: &Arc<Self>, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.files.get(handle)?;
         if file.is_writer {
             let lock = file.inode.lock().await;

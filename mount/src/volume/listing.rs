@@ -5,10 +5,11 @@
 use super::Volume;
 use crate::error::errno;
 use crate::inode::Inode;
+use crate::interface::{Entry, HandleNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::{ListEntry, ListLevel};
-use fuser::{Errno, FileAttr, FileHandle};
+use rustix::io::Errno;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,7 +29,7 @@ pub struct OpenDirectory {
 }
 
 impl Volume {
-    pub fn open_directory(&self, inode: Arc<Inode>) -> FileHandle {
+    pub fn open_directory(&self, inode: Arc<Inode>) -> HandleNumber {
         let (new_files, page, asked) = (Vec::new(), Vec::new(), Instant::now());
         self.directories.insert(OpenDirectory { inode, new_files, page, first: u64::MAX, asked, after: None }.into())
     }
@@ -60,13 +61,8 @@ impl Volume {
     }
 
     /// Gives entries of the page to the kernel, from `offset` until `add` returns true because it had no room. `add` gets the
-    /// number of the next entry, the name, for how long the entry can be cached, and the attributes.
-    pub fn list(
-        &self,
-        directory: &OpenDirectory,
-        offset: u64,
-        mut add: impl FnMut(u64, &str, Duration, &FileAttr) -> bool,
-    ) {
+    /// number of the next entry, the name and the entry.
+    pub fn list(&self, directory: &OpenDirectory, offset: u64, mut add: impl FnMut(u64, &str, &Entry) -> bool) {
         let (parent, now) = (&directory.inode, Instant::now());
         let is_outdated = parent.state.lock().entry_changed >= Some(directory.asked);
         for (number, name, entry) in directory.entries(offset) {
@@ -79,7 +75,11 @@ impl Volume {
             let Some(inode) = inode else { continue };
             let left = (directory.asked + CACHE_TIME).saturating_duration_since(now);
             let time = if is_outdated || entry.is_none() { Duration::ZERO } else { left };
-            if add(number + 1, name, time, &self.attributes(&inode)) {
+            if add(
+                number + 1,
+                name,
+                &Entry { attributes: self.attributes(&inode), attributes_valid: time, name_valid: time },
+            ) {
                 return;
             }
             if !matches!(name, "." | "..") {

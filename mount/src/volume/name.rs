@@ -6,7 +6,7 @@ use crate::inode::Inode;
 use crate::state::{InodeState, StoredEntry, Validity};
 use dfs_client::FileTarget;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, ListEntry};
-use fuser::Errno;
+use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ impl Volume {
         }
         let asked = Instant::now();
         let entry = self.client.tree().find(self.child_name(parent, name)?).await.map_err(errno)?;
-        self.enter(parent, name, entry.as_ref(), asked).ok_or(Errno::ENOENT)
+        self.enter(parent, name, entry.as_ref(), asked).ok_or(Errno::NOENT)
     }
 
     /// Returns the inode for what a request from the time `asked` has found under a name.
@@ -88,12 +88,12 @@ impl Volume {
 
     /// Removes a file, or an empty directory. Handles keep the content of the file.
     pub async fn remove(&self, parent: &Inode, name: &str, is_directory: bool) -> Result<(), Errno> {
-        let inode = parent.child(name).ok_or(Errno::ESTALE)?;
+        let inode = parent.child(name).ok_or(Errno::STALE)?;
         self.keep(parent).await?;
         let (_lock, _paths) = (inode.lock().await, self.renames.read().await);
         let name = self.child_name(parent, name)?;
         if !inode.new_files().is_empty() {
-            return Err(Errno::ENOTEMPTY);
+            return Err(Errno::NOTEMPTY);
         } else if is_directory {
             self.client.tree().remove_directory(name, false).await.map_err(errno)?;
         } else if !inode.state.lock().is_new() {
@@ -112,7 +112,7 @@ impl Volume {
         to: (&Arc<Inode>, &str),
         replaces: bool,
     ) -> Result<(), Errno> {
-        let inode = from.0.child(from.1).ok_or(Errno::ESTALE)?;
+        let inode = from.0.child(from.1).ok_or(Errno::STALE)?;
         self.keep(from.0).await?;
         let losses = inode.state.lock().losses;
         let _lock = self.store(&inode, inode.lock().await).await?;
@@ -120,7 +120,7 @@ impl Volume {
         let _paths = self.renames.write().await;
         let replaced = to.0.child(to.1);
         if replaced.as_ref().is_some_and(|replaced| !replaced.new_files().is_empty()) {
-            return Err(Errno::ENOTEMPTY);
+            return Err(Errno::NOTEMPTY);
         }
         let (old, new) = (self.child_name(from.0, from.1)?, self.child_name(to.0, to.1)?);
         self.client.tree().rename(old, new, replaces).await.map_err(errno)?;

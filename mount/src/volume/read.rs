@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use dfs_client::{ClientError, DownloadRequest, FileReader, FileSnapshot, Source};
 use dfs_core::limit::BLOCK_BYTES;
 use dfs_core::range::FileSpan;
-use fuser::Errno;
+use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -131,8 +131,8 @@ impl Volume {
     }
 
     pub async fn read_link(&self, inode: &Inode) -> Result<Bytes, Errno> {
-        let link = inode.state.lock().file().cloned().ok_or(Errno::EINVAL)?;
-        let size = Some(link.info.size).filter(|size| *size < libc::PATH_MAX as u64).ok_or(Errno::ENAMETOOLONG)?;
+        let link = inode.state.lock().file().cloned().ok_or(Errno::INVAL)?;
+        let size = Some(link.info.size).filter(|size| *size < libc::PATH_MAX as u64).ok_or(Errno::NAMETOOLONG)?;
         let mut reader = self.client.read_snapshot(link, vec![(0..size).into()], &DownloadRequest::default());
         take(&mut reader, size).await.map_err(stale_errno)
     }

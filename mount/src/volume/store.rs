@@ -16,7 +16,7 @@ use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Edit, EditTarget, EditedRange, Health, ListEntry};
 use dfs_transport::world::OwnedTask;
-use fuser::Errno;
+use rustix::io::Errno;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -60,7 +60,7 @@ impl Volume {
         let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
         let task = self.world.scope.spawn(async move {
             let Err(error) = volume.upload_and_commit(&inode, lock.take(), is_early).await else { return Ok(lock) };
-            let cause = std::io::Error::from_raw_os_error(error.code());
+            let cause = std::io::Error::from(error);
             tracing::error!(file = inode.path().trim_end_matches('/'), %cause, "could not store the changes of a file");
             inode.state.lock().handle_lost(error);
             if inode.state.lock().is_unlinked {
@@ -120,7 +120,7 @@ impl Volume {
                 break;
             }
         }
-        Err(Errno::EIO)
+        Err(Errno::IO)
     }
 
     /// Returns the edit for the pending changes, and true if it uploads nothing but the written bytes.
@@ -142,7 +142,7 @@ impl Volume {
     /// Applies the pending changes to what another client has made of the file. Fails with `ESTALE` if the file is gone.
     async fn rebase(&self, inode: &Inode, name: FileName) -> Result<(), Errno> {
         if matches!(inode.state.lock().stored, StoredEntry::NewFile { is_exclusive: true }) {
-            return Err(Errno::EEXIST);
+            return Err(Errno::EXIST);
         }
         let known = inode.state.lock().file().cloned();
         let found = match known {
@@ -157,7 +157,7 @@ impl Volume {
         match found {
             Some(info) if state.pending.replaces || state.pending.draft.is_none() => state.rebase(info),
             None if state.pending.replaces => state.stored = StoredEntry::NewFile { is_exclusive: false },
-            _ => return Err(Errno::ESTALE),
+            _ => return Err(Errno::STALE),
         }
         Ok(())
     }
@@ -243,13 +243,13 @@ impl Volume {
         let uploaded = tokio::select! {
             biased;
             uploaded = upload => uploaded,
-            () = full => return Err(Errno::ENOSPC),
+            () = full => return Err(Errno::NOSPC),
         };
         let lacks_nodes = matches!(
             uploaded,
             Err(ClientError::TooFewNodes { .. } | ClientError::TooFewDomains(_) | ClientError::ChunkUnwritable { .. })
         );
-        if lacks_nodes && is_full().await { Err(Errno::ENOSPC) } else { uploaded.map_err(errno) }
+        if lacks_nodes && is_full().await { Err(Errno::NOSPC) } else { uploaded.map_err(errno) }
     }
 
     /// Returns true if storage nodes are full, and too few others are left for a write to the file `name`.

@@ -7,7 +7,7 @@ use crate::inode::{Inode, WriteLock};
 use crate::limit::{DIRTY_RANGES_MAX, SPILLED_BYTES_MAX, STREAM_BYTES_MIN, WRITE_OVERHEAD_BYTES};
 use bytes::Bytes;
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
-use fuser::Errno;
+use rustix::io::Errno;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Volume {
             None => self.buffer(inode, range.start, bytes).await?,
             Some(stream) => match stream.writes.send(bytes.into()).await {
                 Ok(()) => DirtyBytes::Streamed,
-                Err(_) => return self.store_early(inode, lock).await.and(Err(Errno::EIO)),
+                Err(_) => return self.store_early(inode, lock).await.and(Err(Errno::IO)),
             },
         };
         let mut state = inode.state.lock();
@@ -86,7 +86,10 @@ impl Volume {
             file.write_all_at(&bytes, offset).map(|()| file)
         };
         let written = self.spill_lane.run(write).await.map_err(errno)?;
-        let file = written.inspect_err(|error| tracing::warn!(%error, "cannot write to a temporary file"))?;
+        let file = written.map_err(|error| {
+            tracing::warn!(%error, "cannot write to a temporary file");
+            Errno::from_io_error(&error).unwrap_or(Errno::IO)
+        })?;
         inode.state.lock().pending.spill = Some(file);
         Ok(DirtyBytes::Spilled)
     }
@@ -103,7 +106,7 @@ impl Volume {
             && inode.state.lock().pending.dirty.count() >= DIRTY_RANGES_MIN;
         let has_too_much = inode.state.lock().pending.spilled_bytes >= SPILLED_BYTES_MAX;
         if self.is_stopping.load(Ordering::Relaxed) {
-            Err(Errno::EROFS)
+            Err(Errno::ROFS)
         } else if inode.state.lock().conflicts_with(is_append) {
             self.store(inode, lock).await
         } else if has_too_many || has_too_much || lock.is_some() && !is_in_order {
@@ -152,5 +155,5 @@ impl Volume {
 }
 
 fn check_size(size: u64) -> Result<(), Errno> {
-    if size <= EDITED_FILE_BYTES_MAX { Ok(()) } else { Err(Errno::EFBIG) }
+    if size <= EDITED_FILE_BYTES_MAX { Ok(()) } else { Err(Errno::FBIG) }
 }

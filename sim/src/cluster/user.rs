@@ -5,7 +5,7 @@ use crate::disk::Crash;
 use crate::process::Process;
 use crate::verdict::AnyError;
 use crate::world::Machine;
-use dfs_client::{Client, ClientSettings};
+use dfs_client::{Client, ClientSettings, World};
 use dfs_core::wire::Request;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::exchange::CallError;
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 pub struct User {
     machine: Machine,
+    world: World,
     client: Client,
     /// Connections for calls to a specific node. The normal client would choose the node itself.
     peers: Peers,
@@ -30,7 +31,11 @@ impl User {
         let listen = machine.socket_address(0);
         let peers =
             Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() })?.peers();
-        Ok(User { machine, client, peers })
+        Ok(User { machine, world, client, peers })
+    }
+
+    pub fn world(&self) -> &World {
+        &self.world
     }
 
     pub fn client(&self) -> &Client {

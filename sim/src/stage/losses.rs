@@ -39,7 +39,8 @@ impl Stage<'_> {
     pub async fn expect_bad_copy(&self, name: &str, chunk: u32) {
         let is_explained = async {
             let (content, index) = (self.locate(name).await?.0, ChunkIndex(chunk));
-            let why = self.observer().admin().explain(vec![ExplainChunks { content, first: index, last: index }]).await?;
+            let why =
+                self.observer().admin().explain(vec![ExplainChunks { content, first: index, last: index }]).await?;
             let is_bad = why.as_ref().is_some_and(|why| {
                 (why.live, why.waits, why.nodes[0].0) == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
             });

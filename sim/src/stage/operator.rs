@@ -1,9 +1,11 @@
 //! Steps of an operator.
 
-use super::{Nodes, Stage, eventually};
+use super::{Nodes, Stage, eventually, require};
 use crate::operator;
 use dfs_client::{FileName, FileTarget, Replace};
-use dfs_core::wire::metadata::NodeMode;
+use dfs_core::id::NodeName;
+use dfs_core::meta::CopyChange;
+use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
 use std::time::Duration;
 
 impl Stage<'_> {
@@ -80,6 +82,17 @@ impl Stage<'_> {
             are_right(&chunks).then_some(())
         };
         self.step(words, eventually(are_stored)).await;
+    }
+
+    /// Requires that no copy on a storage node was ever recorded as damaged.
+    pub async fn expect_no_damage(&self, node: Nodes) {
+        let client = self.observer();
+        let has_none = async |_: &mut _, node: NodeName| {
+            let receipts = client.admin().receipts(ReceiptFilter::Node(node.id), usize::MAX).await?;
+            let damage = receipts.iter().find(|receipt| receipt.change == CopyChange::Damaged);
+            require(damage.is_none(), || format!("{damage:?}"))
+        };
+        self.change("look for damage on", node, has_none).await;
     }
 
     /// Waits until there are events with these texts, in this order.

@@ -53,7 +53,8 @@ impl<'s> Stage<'s> {
         let asked = async {
             let nodes = self.find(nodes).await?;
             let ended =
-                join_all(nodes.iter().map(|node| self.observer().admin().begin_maintenance(node.id, MAINTENANCE))).await;
+                join_all(nodes.iter().map(|node| self.observer().admin().begin_maintenance(node.id, MAINTENANCE)))
+                    .await;
             let errors: Vec<String> = ended.into_iter().filter_map(|ended| Some(ended.err()?.to_string())).collect();
             let are_expected = errors.iter().all(|error| words.is_some_and(|words| error.contains(words)));
             let granted = nodes.len() - errors.len();

@@ -56,7 +56,7 @@ async fn hung_follower(stage: &Stage<'_>) {
 async fn stuck_log(stage: &Stage<'_>) {
     stage.inject(HungSync, Follower).await;
     stage.upload("a", kib(100)).await;
-    for _ in 0..6 {
+    for _ in 0..12 {
         stage.wait(seconds(10)).await;
     }
 }

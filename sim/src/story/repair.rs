@@ -315,8 +315,9 @@ async fn unreadable_source(stage: &Stage<'_>) {
     stage.upload("a", mib(12)).await;
     stage.expect_copies("a", 3).await;
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
-    stage.inject(FailingReads, Holder("a", 0, 1)).await;
+    let failing = stage.inject(FailingReads, Holder("a", 0, 1)).await;
     stage.wait(seconds(60)).await;
+    stage.expect_no_damage(failing).await;
     stage.expect_copies("a", 3).await;
     stage.recover_all().await;
     stage.until_whole().await;

@@ -1,0 +1,127 @@
+//! What a kernel and the [`FileSystem`](crate::FileSystem) pass to each other.
+
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::FileOwner;
+use std::time::Duration;
+
+/// The number of a file or directory in one mount. It is valid from the reply that names it until the kernel forgets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InodeNumber(pub u64);
+
+impl InodeNumber {
+    /// The mounted directory. It is always valid.
+    pub const ROOT: InodeNumber = InodeNumber(1);
+}
+
+/// The number of an open file or an open directory. It is valid until it is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HandleNumber(pub u64);
+
+/// The type of an inode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    /// A regular file.
+    File,
+    /// A directory.
+    Directory,
+    /// A symbolic link.
+    Link,
+}
+
+/// What stat(2) shows of an inode, including the changes that are not stored yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attributes {
+    /// The inode.
+    pub number: InodeNumber,
+    /// Its type.
+    pub kind: FileKind,
+    /// Its length in bytes.
+    pub size: u64,
+    /// The bytes that are not in holes.
+    pub stored_bytes: u64,
+    /// The time of its last modification.
+    pub modified: FileTime,
+    /// Its permission bits.
+    pub mode: u16,
+    /// The number of its names. For a directory, 1 means that the number of subdirectories is unknown.
+    pub links: u32,
+    /// Its user and group.
+    pub owner: FileOwner,
+}
+
+/// The inode that has a name. The kernel must [forget](crate::FileSystem::forget) it once for each entry that it has received.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry {
+    /// The attributes of the inode.
+    pub attributes: Attributes,
+    /// For how long the kernel may use the attributes without asking again.
+    pub attributes_valid: Duration,
+    /// For how long the kernel may use the name without asking again.
+    pub name_valid: Duration,
+}
+
+/// An open file. The kernel keeps its cached content.
+#[derive(Clone, Copy, Debug)]
+pub struct Opened {
+    /// The handle for later requests.
+    pub handle: HandleNumber,
+    /// True if writes must bypass the kernel's cache.
+    pub is_direct: bool,
+    /// True if each `close` must call [`FileSystem::flush`](crate::FileSystem::flush).
+    pub needs_flush: bool,
+}
+
+/// The changes of chmod(2), chown(2), truncate(2) or utimensat(2). Absent fields stay as they are.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AttributeRequest {
+    /// The mode.
+    pub mode: Option<u32>,
+    /// The id of the user.
+    pub user: Option<u32>,
+    /// The id of the group.
+    pub group: Option<u32>,
+    /// The length in bytes.
+    pub size: Option<u64>,
+    /// The time of the last modification.
+    pub modified: Option<NewTime>,
+    /// The open file through which the program makes the change.
+    pub handle: Option<HandleNumber>,
+}
+
+/// A time that a program sets.
+#[derive(Clone, Copy, Debug)]
+pub enum NewTime {
+    /// The present time.
+    Now,
+    /// This time.
+    At(FileTime),
+}
+
+/// Where written bytes come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteOrigin {
+    /// A system call on a file with these flags of open(2).
+    Call(i32),
+    /// A changed page of a mapping.
+    Mapping,
+}
+
+/// What statfs(2) shows. The bytes are those that fit into files with the cluster's number of copies.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceUse {
+    /// The used and the free bytes.
+    pub total_bytes: u64,
+    /// The free bytes.
+    pub free_bytes: u64,
+    /// The number of files in the cluster.
+    pub files: u64,
+}
+
+/// The caches of a kernel. The calls may block until other requests have ended, so they run on a worker thread.
+pub trait KernelCache: Send + Sync {
+    /// Drops the cached bytes and attributes of an inode.
+    fn drop_content(&self, inode: InodeNumber);
+
+    /// Drops a cached name.
+    fn drop_name(&self, directory: InodeNumber, name: &str);
+}

@@ -1,0 +1,414 @@
+//! Receives the requests of the kernel on the thread of `fuser`, and starts a task for each, which also replies.
+
+use super::reply::{Reply, XattrValue};
+use crate::limit::{REQUEST_BYTES_MAX, REQUESTS_BYTES_MAX};
+use crate::mount_point::STATUS_ATTRIBUTE;
+use crate::{AttributeRequest, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin, signal};
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::{ExtendedChange, FileOwner};
+use dfs_transport::world::Scope;
+use fuser::{
+    BsdFileFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+};
+use rustix::io::Errno;
+use std::ffi::OsStr;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+pub struct KernelRequests {
+    files: FileSystem,
+    scope: Scope,
+    runtime: Handle,
+    /// Limits the bytes of the writes that are being served.
+    writing: Arc<Semaphore>,
+    refuses_locks: bool,
+}
+
+impl KernelRequests {
+    pub fn new(files: FileSystem, scope: Scope, refuses_locks: bool) -> KernelRequests {
+        let writing = Arc::new(Semaphore::new(REQUESTS_BYTES_MAX));
+        KernelRequests { files, scope, runtime: Handle::current(), writing, refuses_locks }
+    }
+
+    /// Starts a task. Tasks start in the order of the requests.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let _runtime = self.runtime.enter();
+        self.scope.spawn(task);
+    }
+
+    /// Runs an operation until it ends or its program is interrupted, and replies.
+    fn serve<T: Send, F>(&self, request: &Request, reply: impl Reply<T>, operation: impl FnOnce(FileSystem) -> F)
+    where
+        F: Future<Output = Result<T, Errno>> + Send + 'static,
+    {
+        self.serve_thread(request.pid(), reply, operation);
+    }
+
+    /// Like [`KernelRequests::serve`], for a program with this thread id. Nothing interrupts thread zero.
+    fn serve_thread<T: Send, F>(&self, thread: u32, reply: impl Reply<T>, operation: impl FnOnce(FileSystem) -> F)
+    where
+        F: Future<Output = Result<T, Errno>> + Send + 'static,
+    {
+        let operation = Box::pin(operation(self.files.clone()));
+        self.spawn(async move {
+            reply.send(tokio::select! {
+                biased;
+                outcome = operation => outcome,
+                () = signal::pending(thread), if thread != 0 => Err(Errno::INTR),
+            });
+        });
+    }
+}
+
+fn inode(number: INodeNo) -> InodeNumber {
+    InodeNumber(number.0)
+}
+
+fn open(handle: FileHandle) -> HandleNumber {
+    HandleNumber(handle.0)
+}
+
+fn file_owner(owner: Owner) -> FileOwner {
+    FileOwner { user: owner.uid, group: owner.gid }
+}
+
+fn text(name: &OsStr) -> Result<String, Errno> {
+    name.to_str().map(str::to_owned).ok_or(Errno::ILSEQ)
+}
+
+fn attribute_name(name: &OsStr) -> Result<String, Errno> {
+    text(name).map_err(|_| Errno::NOTSUP)
+}
+
+impl Filesystem for KernelRequests {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        let mut needed = InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_ATOMIC_O_TRUNC;
+        // Without these flags, the kernel keeps the locks itself.
+        needed.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, self.refuses_locks);
+        // Files never have privileges, so the kernel need not ask for them before each write.
+        let useful =
+            InitFlags::FUSE_HANDLE_KILLPRIV_V2 | InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_CACHE_SYMLINKS;
+        config.add_capabilities(needed | useful & config.capabilities()).map_err(|_| io::ErrorKind::Unsupported)?;
+        let _ = (config.set_max_write(REQUEST_BYTES_MAX as u32), config.set_max_background(64));
+        Ok(())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| files.look_up(inode(parent), &name?).await);
+    }
+
+    fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
+        let files = self.files.clone();
+        self.spawn(async move { files.forget(inode(number), lookups) });
+    }
+
+    fn getattr(&self, request: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        self.serve(request, reply, async move |files| files.attributes(inode(number)).await);
+    }
+
+    fn setattr(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        mode: Option<u32>,
+        user: Option<u32>,
+        group: Option<u32>,
+        size: Option<u64>,
+        _: Option<TimeOrNow>,
+        modified: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        handle: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        _: bool,
+        reply: ReplyAttr,
+    ) {
+        let modified = modified.map(|time| match time {
+            TimeOrNow::SpecificTime(time) => NewTime::At(time.into()),
+            TimeOrNow::Now => NewTime::Now,
+        });
+        let change = AttributeRequest { mode, user, group, size, modified, handle: handle.map(open) };
+        self.serve(request, reply, async move |files| files.set_attributes(inode(number), change).await);
+    }
+
+    fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
+        self.serve(request, reply, async move |files| files.read_link(inode(number)).await);
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| {
+            files.make_node(inode(parent), &name?, mode, file_owner(owner)).await
+        });
+    }
+
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| {
+            files.make_directory(inode(parent), &name?, mode, file_owner(owner)).await
+        });
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| files.remove(inode(parent), name?, false).await);
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| files.remove(inode(parent), name?, true).await);
+    }
+
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (name, target) = (text(name), target.as_os_str().as_encoded_bytes().to_vec());
+        self.serve(request, reply, async move |files| {
+            files.make_link(inode(parent), &name?, target, file_owner(owner)).await
+        });
+    }
+
+    fn rename(
+        &self,
+        request: &Request,
+        from: INodeNo,
+        old: &OsStr,
+        to: INodeNo,
+        new: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
+            return reply.send(Err(Errno::INVAL));
+        }
+        let (old, new) = (text(old), text(new));
+        self.serve(request, reply, async move |files| {
+            files.rename((inode(from), old?), (inode(to), new?), flags.is_empty()).await
+        });
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        flags: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let name = text(name);
+        self.serve(request, reply, async move |files| {
+            files.create(inode(parent), &name?, mode, file_owner(owner), flags).await
+        });
+    }
+
+    fn open(&self, request: &Request, number: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        self.serve(request, reply, async move |files| files.open(inode(number), flags.0).await);
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        length: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        let span = FileSpan { offset, length: length.into() };
+        self.serve(request, reply, async move |files| files.read(open(handle), span).await);
+    }
+
+    fn write(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        bytes: &[u8],
+        kind: WriteFlags,
+        flags: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let (thread, origin) = match kind.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            true => (0, WriteOrigin::Mapping),
+            false => (request.pid(), WriteOrigin::Call(flags.0)),
+        };
+        let length = bytes.len() as u32;
+        // While this thread waits, further requests stay in the kernel.
+        let memory = self.runtime.block_on(Arc::clone(&self.writing).acquire_many_owned(length));
+        let bytes = bytes.to_vec();
+        self.serve_thread(thread, reply, async move |files| {
+            files.write(open(handle), offset, bytes, origin, memory).await.map(|()| length)
+        });
+    }
+
+    fn fallocate(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+        self.serve(request, reply, async move |files| match mode {
+            // After a refusal, the C library would write a byte into each block.
+            0 => files.extend(open(handle), offset + length).await,
+            PUNCH_HOLE => files.punch_hole(open(handle), offset..offset + length).await,
+            _ => Err(Errno::OPNOTSUPP),
+        });
+    }
+
+    fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+        self.serve(request, reply, async move |files| files.flush(open(handle)).await);
+    }
+
+    fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.serve(request, reply, async move |files| files.synchronise(open(handle)).await);
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.serve_thread(0, reply, async move |files| files.release(open(handle)).await);
+    }
+
+    fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        self.serve(request, reply, async move |files| files.open_directory(inode(number)));
+    }
+
+    fn readdirplus(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
+        self.serve(request, reply, async move |files| files.read_directory(open(handle), offset).await);
+    }
+
+    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.serve_thread(0, reply, async move |files| {
+            files.release_directory(open(handle));
+            Ok(())
+        });
+    }
+
+    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
+        self.serve(request, reply, async move |files| files.space().await);
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        let change = attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
+        let must_exist = (flags != 0).then_some(flags & libc::XATTR_REPLACE != 0);
+        self.serve(request, reply, async move |files| files.set_extended(inode(number), change?, must_exist).await);
+    }
+
+    fn removexattr(&self, request: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let change = attribute_name(name).map(|name| ExtendedChange { name, value: None });
+        self.serve(request, reply, async move |files| files.set_extended(inode(number), change?, Some(true)).await);
+    }
+
+    fn getxattr(&self, request: &Request, number: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+        if name == STATUS_ATTRIBUTE && request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user) {
+            return self
+                .serve(request, reply, async move |files| Ok(XattrValue { bytes: files.status().encode(), room }));
+        }
+        let name = attribute_name(name);
+        self.serve(request, reply, async move |files| {
+            Ok(XattrValue { bytes: files.extended(inode(number), &name?).await?, room })
+        });
+    }
+
+    fn listxattr(&self, request: &Request, number: INodeNo, room: u32, reply: ReplyXattr) {
+        self.serve(request, reply, async move |files| {
+            let names = files.extended_names(inode(number)).await?.into_iter();
+            Ok(XattrValue { bytes: names.flat_map(|name| (name + "\0").into_bytes()).collect(), room })
+        });
+    }
+
+    fn getlk(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: LockOwner,
+        _: u64,
+        _: u64,
+        _: i32,
+        _: u32,
+        reply: ReplyLock,
+    ) {
+        reply.error(fuser::Errno::ENOLCK);
+    }
+
+    fn setlk(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: LockOwner,
+        _: u64,
+        _: u64,
+        _: i32,
+        _: u32,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        reply.error(fuser::Errno::ENOLCK);
+    }
+}

@@ -1,0 +1,105 @@
+//! Mounts and unmounts a directory.
+
+use super::requests::KernelRequests;
+use crate::mount_point::{self, MountPoint, MountStatus};
+use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
+use dfs_client::{Client, World};
+use dfs_transport::world::{OwnedTask, Scope};
+use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
+use std::path::Path;
+use std::sync::Arc;
+
+/// A mounted cluster.
+pub struct Mount {
+    files: FileSystem,
+    scope: Scope,
+    unmounter: SessionUnmounter,
+    session: OwnedTask<()>,
+}
+
+impl Mount {
+    /// Mounts the cluster on a directory. First removes a mount there whose process has died. Needs a Tokio runtime with one
+    /// thread.
+    ///
+    /// # Errors
+    /// The cluster does not respond, a directory cannot be used, or the kernel refuses.
+    pub async fn start(
+        world: &World,
+        client: Client,
+        path: &Path,
+        settings: MountSettings,
+    ) -> Result<Mount, MountError> {
+        let path = mount_point::prepare(path)?;
+        let mut config = Config::default();
+        config.acl = if settings.allows_others { SessionACL::All } else { SessionACL::Owner };
+        config.mount_options = vec![
+            MountOption::FSName(settings.source.clone()),
+            // `MountOption::Subtype` has no effect for root.
+            MountOption::CUSTOM("subtype=dfs".to_owned()),
+            MountOption::DefaultPermissions,
+            MountOption::NoAtime,
+            MountOption::NoDev,
+            MountOption::NoSuid,
+            if settings.refuses_programs { MountOption::NoExec } else { MountOption::Exec },
+            if settings.is_read_only { MountOption::RO } else { MountOption::RW },
+        ];
+        if !settings.is_read_only {
+            let directory = settings.temporary_directory.canonicalize().map_err(MountError::TemporaryDirectory)?;
+            if directory.starts_with(&path) {
+                return Err(MountError::HidesTemporaryDirectory);
+            }
+            tempfile::tempfile_in(directory).map_err(MountError::TemporaryDirectory)?;
+        }
+        let (refuses_locks, scope) = (settings.refuses_locks, world.scope.clone());
+        let files = FileSystem::start(world, client, settings).await?;
+        let requests = KernelRequests::new(files.clone(), scope.clone(), refuses_locks);
+        let mut session = Session::new(requests, &path, &config).map_err(MountError::Kernel)?;
+        let unmounter = session.unmount_callable();
+        files.connect(Arc::new(session.notifier()));
+        MountPoint::find(&path).inspect(MountPoint::raise_read_ahead);
+        let lane = world.scope.lane("fuse");
+        let session = world.scope.spawn(async move {
+            if let Ok(Err(error)) = lane.run(|| session.run()).await {
+                tracing::error!(%error, "the connection to the kernel failed");
+            }
+        });
+        Ok(Mount { files, scope, unmounter, session: session.owned() })
+    }
+
+    /// Waits until somebody has unmounted the directory. Must not be called again after it has returned.
+    pub async fn unmounted(&mut self) {
+        let _ = (&mut self.session).await;
+    }
+
+    /// Returns what is not stored yet.
+    #[must_use]
+    pub fn status(&self) -> MountStatus {
+        self.files.status()
+    }
+
+    /// Unmounts the directory, also if it is in use, and stores what programs have written until now.
+    ///
+    /// # Errors
+    /// Changes of some files could not be stored. The log names them.
+    pub async fn stop(self) -> Result<(), MountError> {
+        let Mount { files, scope, mut unmounter, .. } = self;
+        if let Ok(Err(error)) = scope.blocking(move || unmounter.unmount()).await {
+            tracing::warn!(%error, "could not unmount");
+        }
+        match files.store_all().await {
+            0 => Ok(()),
+            files => Err(MountError::NotStored { files }),
+        }
+    }
+}
+
+/// The calls fail if the kernel has nothing cached, which is as good.
+impl KernelCache for Notifier {
+    fn drop_content(&self, inode: InodeNumber) {
+        let _ = self.inval_inode(INodeNo(inode.0), 0, 0);
+    }
+
+    fn drop_name(&self, directory: InodeNumber, name: &str) {
+        let _ = self.inval_entry(INodeNo(directory.0), name.as_ref());
+    }
+}

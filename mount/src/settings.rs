@@ -1,0 +1,29 @@
+//! The options of a mount.
+
+use dfs_client::FileName;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The options of a mount.
+#[derive(Clone, Debug)]
+pub struct MountSettings {
+    /// What `mount` and `df` show as the device.
+    pub source: String,
+    /// The directory of the cluster to mount; absent for its root.
+    pub prefix: Option<FileName>,
+    /// If true, all changes fail with `EROFS`.
+    pub is_read_only: bool,
+    /// If true, other users can use the mount, as far as permissions allow.
+    pub allows_others: bool,
+    /// If true, locks fail with `ENOLCK`. Otherwise they exclude only programs that use this mount.
+    pub refuses_locks: bool,
+    /// If true, a file that is created with `O_EXCL` is stored at once. Otherwise, only its `close` fails if another client
+    /// has created it too.
+    pub has_lock_files: bool,
+    /// If true, programs cannot be started from the mount.
+    pub refuses_programs: bool,
+    /// The directory for written bytes that do not fit in memory.
+    pub temporary_directory: PathBuf,
+    /// For how long a change is retried while other clients change the same file first.
+    pub timeout: Duration,
+}

@@ -1,0 +1,102 @@
+//! Executes calls: through the kernel of a mount, or with the plain client.
+
+use super::call::{Call, Door, Reply, components};
+use super::kernel::Kernel;
+use crate::cluster::User;
+use crate::verdict::AnyError;
+use dfs_client::{ClientError, FileName, FileTarget, ReaderSource, Replace, UploadRequest};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{FileAttributes, ListEntry, ListLevel};
+use dfs_mount::{Errno, FileSystem, MountError, MountSettings};
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+const ATTRIBUTES: FileAttributes = FileAttributes { modified: FileTime(0), mode: None, is_link: false, owner: None };
+
+/// The ways to one directory of the cluster.
+pub struct Doors<'w> {
+    root: FileName,
+    users: [&'w User; 3],
+    kernels: [Mutex<Kernel>; 2],
+}
+
+impl<'w> Doors<'w> {
+    /// Creates the directory `root`, and mounts it on the machines of the first two users.
+    pub async fn start(users: [&'w User; 3], root: FileName) -> Result<Doors<'w>, AnyError> {
+        users[2].client().tree().make_directory(root.clone(), ATTRIBUTES).await?;
+        let kernels = [mount(users[0], &root).await?.into(), mount(users[1], &root).await?.into()];
+        Ok(Doors { root, users, kernels })
+    }
+
+    pub async fn execute(&self, door: Door, call: &Call) -> Result<Reply, Errno> {
+        let user = self.users[door as usize];
+        let execute = async {
+            let Some(kernel) = self.kernels.get(door as usize) else {
+                return self.ask(user, call).await.map_err(errno);
+            };
+            let mut kernel = kernel.lock().await;
+            if let Call::Kill = call {
+                *kernel = mount(user, &self.root).await.map_err(|_| Errno::IO)?;
+                return Ok(Reply::Done);
+            }
+            kernel.execute(call).await
+        };
+        user.process().run(Box::pin(execute)).await
+    }
+
+    /// Does what the command line does for a call.
+    async fn ask(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
+        let (client, tree) = (user.client(), user.client().tree());
+        let name = |path| FileName::new(components(path).fold(self.root.to_string(), |above, name| above + "/" + name));
+        match call {
+            Call::MakeDirectory(path) => tree.make_new_directory(name(path)?, ATTRIBUTES).await?,
+            Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false).await?,
+            Call::Unlink(path) => drop(tree.delete(FileTarget::Name(name(path)?)).await?),
+            Call::Rename(from, to) => drop(tree.rename(name(from)?, name(to)?, true).await?),
+            Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(name(path)?.as_str()).await?.into())),
+            Call::AppendFile(path, bytes) => drop(client.append(name(path)?.as_str(), &bytes[..]).await?),
+            Call::WriteFile(path, bytes) => {
+                let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, ATTRIBUTES) };
+                client.upload(ReaderSource(&bytes[..]), request).await?;
+            }
+            Call::List(path) => {
+                let request = ListLevel { prefix: format!("{}/", name(path)?), after: None, limit: 100 };
+                let own = |entry: ListEntry| entry.text()[request.prefix.len()..].trim_end_matches('/').to_owned();
+                let names = tree.list_level_page(&request).await?.entries.into_iter().map(own);
+                return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));
+            }
+            Call::ChangeDirectory(path) if path == "/" => {}
+            _ => panic!("the plain client cannot {call}"),
+        }
+        Ok(Reply::Done)
+    }
+}
+
+async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
+    let settings = MountSettings {
+        source: String::new(),
+        prefix: Some(root.clone()),
+        is_read_only: false,
+        allows_others: false,
+        refuses_locks: false,
+        has_lock_files: false,
+        refuses_programs: false,
+        // The written bytes of the programs fit in memory.
+        temporary_directory: "/nonexistent".into(),
+        timeout: Duration::from_secs(30),
+    };
+    Ok(Kernel::new(FileSystem::start(user.world(), user.client().clone(), settings).await?))
+}
+
+fn errno(error: ClientError) -> Errno {
+    match error {
+        ClientError::NotFound { .. } => Errno::NOENT,
+        ClientError::NameExists { .. } => Errno::EXIST,
+        ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::NOTEMPTY,
+        error => {
+            tracing::info!(%error, "a call of the plain client fails");
+            Errno::IO
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! A file system in memory that says which results a call may have: POSIX within a mount, and close-to-open between doors.
+//!
+//! - A door sees its own writes at once.
+//! - Others see a content that the file had at its last `fsync` or `close`, or later.
+//! - A file that is open while another door changes it may show any of its contents since the `open`, page by page.
+
+use super::cache::{PAGE_BYTES, pages_of};
+use super::call::{Access, Call, Descriptor, Door, Reply, components, split};
+use bytes::Bytes;
+use dfs_mount::Errno;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The position of a file or directory in [`Model::nodes`]. It stays for life.
+type NodeNumber = usize;
+
+const ROOT: NodeNumber = 0;
+
+pub struct Model {
+    nodes: Vec<Node>,
+    handles: BTreeMap<(Door, Descriptor), Handle>,
+    /// The root if absent.
+    working_directories: BTreeMap<Door, NodeNumber>,
+}
+
+#[derive(Default)]
+struct Node {
+    entries: BTreeMap<String, NodeNumber>,
+    /// The contents of a file that somebody may still see, oldest first. A directory has none.
+    contents: Vec<Bytes>,
+    /// The door with changes that it need not have stored yet.
+    writer: Option<Door>,
+    /// The oldest content that other doors may see when they open the file. `None` if they may not find the file at all.
+    stored: Option<usize>,
+}
+
+#[derive(Clone, Copy)]
+struct Handle {
+    node: NodeNumber,
+    access: Access,
+    /// The oldest content that the handle may see. `None` while it must see the latest.
+    oldest: Option<usize>,
+}
+
+/// The results that a call may have.
+enum Expected {
+    Exactly(Reply),
+    /// A range of one of these contents. If `may_mix`, each page may be from another one.
+    Range {
+        contents: Vec<Bytes>,
+        range: Range<u64>,
+        may_mix: bool,
+    },
+    Names {
+        required: BTreeSet<String>,
+        allowed: BTreeSet<String>,
+    },
+}
+
+impl Model {
+    pub fn new() -> Model {
+        Model { nodes: vec![Node::default()], handles: BTreeMap::new(), working_directories: BTreeMap::new() }
+    }
+
+    /// Applies a call. Returns what is wrong with its result.
+    pub fn check(&mut self, door: Door, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
+        if let (Call::ReadFile(path) | Call::Open(_, path, _), Err(Errno::NOENT)) = (call, result)
+            && self.find(door, path).is_ok_and(|node| self.may_be_missing(door, node))
+        {
+            return Ok(());
+        }
+        match (self.apply(door, call), result) {
+            (Ok(expected), Ok(reply)) if expected.allows(reply) => Ok(()),
+            (Err(expected), Err(error)) if expected == *error => Ok(()),
+            (Ok(expected), _) => Err(format!("{result:?} instead of {}", expected.describe())),
+            (Err(expected), _) => Err(format!("{result:?} instead of {expected:?}")),
+        }
+    }
+
+    fn apply(&mut self, door: Door, call: &Call) -> Result<Expected, Errno> {
+        match call {
+            Call::MakeDirectory(path) => match self.find(door, path) {
+                Ok(_) => return Err(Errno::EXIST),
+                Err(_) => drop(self.create(door, path, Node::default())?),
+            },
+            Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(door, path)?,
+            Call::Rename(from, to) => {
+                let (node, directory) = (self.find(door, from)?, self.find(door, split(to).0)?);
+                if self.find(door, to).is_ok() {
+                    self.remove(door, to)?;
+                }
+                let old = self.find(door, split(from).0)?;
+                self.nodes[old].entries.remove(split(from).1);
+                self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
+                self.below(node, String::new()).into_iter().for_each(|(_, moved)| self.loosen(door, moved));
+            }
+            Call::ChangeDirectory(path) => drop(self.working_directories.insert(door, self.find(door, path)?)),
+            Call::List(path) => {
+                let entries = &self.nodes[self.find(door, path)?].entries;
+                let required = entries.iter().filter(|(_, node)| !self.may_be_missing(door, **node));
+                let required = required.map(|(name, _)| name.clone()).collect();
+                return Ok(Expected::Names { required, allowed: entries.keys().cloned().collect() });
+            }
+            Call::ReadFile(path) => {
+                let handle = self.open(door, path, Access::READ)?;
+                return Ok(Expected::Range { contents: self.visible(handle), range: 0..u64::MAX, may_mix: false });
+            }
+            Call::WriteFile(path, bytes) | Call::AppendFile(path, bytes) => {
+                let access = if let Call::WriteFile(..) = call { Access::REWRITE } else { Access::APPEND };
+                if door == Door::Client && access == Access::REWRITE && self.find(door, path).is_ok() {
+                    self.remove(door, path)?;
+                }
+                let handle = self.open(door, path, access)?;
+                self.change(door, handle.node, |content| content.extend(bytes));
+                self.close(handle);
+            }
+            Call::Open(descriptor, path, access) => {
+                let handle = self.open(door, path, *access)?;
+                self.handles.insert((door, *descriptor), handle);
+            }
+            Call::Read(descriptor, range) => {
+                let contents = self.visible(self.handles[&(door, *descriptor)]);
+                return Ok(Expected::Range { contents, range: range.clone(), may_mix: true });
+            }
+            Call::Write(descriptor, offset, bytes) => {
+                let handle = self.handles[&(door, *descriptor)];
+                self.change(door, handle.node, |content| {
+                    let start = if handle.access.has(libc::O_APPEND) { content.len() } else { *offset as usize };
+                    content.resize(content.len().max(start + bytes.len()), 0);
+                    content[start..][..bytes.len()].copy_from_slice(bytes);
+                });
+            }
+            Call::Truncate(descriptor, size) => {
+                self.change(door, self.handles[&(door, *descriptor)].node, |content| content.resize(*size as usize, 0));
+            }
+            Call::PunchHole(descriptor, range) => {
+                self.change(door, self.handles[&(door, *descriptor)].node, |content| {
+                    let range = clamp(range, content);
+                    content[range].fill(0);
+                });
+            }
+            Call::Sync(descriptor) => {
+                let node = &mut self.nodes[self.handles[&(door, *descriptor)].node];
+                if node.writer == Some(door) {
+                    node.stored = Some(node.contents.len() - 1);
+                }
+            }
+            Call::Close(descriptor) => {
+                let handle = self.handles.remove(&(door, *descriptor)).ok_or(Errno::BADF)?;
+                self.close(handle);
+            }
+            Call::DropCaches => {}
+            Call::Kill => {
+                self.handles.retain(|(owner, _), _| *owner != door);
+                self.working_directories.remove(&door);
+            }
+        }
+        Ok(Expected::Exactly(Reply::Done))
+    }
+
+    fn find(&self, door: Door, path: &str) -> Result<NodeNumber, Errno> {
+        let start = self.working_directories.get(&door).filter(|_| !path.starts_with('/')).map_or(ROOT, |node| *node);
+        components(path).try_fold(start, |node, name| self.nodes[node].entries.get(name).copied().ok_or(Errno::NOENT))
+    }
+
+    fn create(&mut self, door: Door, path: &str, node: Node) -> Result<NodeNumber, Errno> {
+        let (directory, number) = (self.find(door, split(path).0)?, self.nodes.len());
+        self.nodes.push(node);
+        self.nodes[directory].entries.insert(split(path).1.to_owned(), number);
+        Ok(number)
+    }
+
+    fn remove(&mut self, door: Door, path: &str) -> Result<(), Errno> {
+        let (directory, node) = (self.find(door, split(path).0)?, self.find(door, path)?);
+        if !self.nodes[node].entries.is_empty() {
+            return Err(Errno::NOTEMPTY);
+        }
+        self.nodes[directory].entries.remove(split(path).1);
+        Ok(())
+    }
+
+    fn open(&mut self, door: Door, path: &str, access: Access) -> Result<Handle, Errno> {
+        let number = match self.find(door, path) {
+            Ok(_) if access.has(libc::O_EXCL) => return Err(Errno::EXIST),
+            Err(_) if access.has(libc::O_CREAT) => {
+                self.create(door, path, Node { contents: vec![Bytes::new()], ..Node::default() })?
+            }
+            found => found?,
+        };
+        if access.writes() {
+            self.nodes[number].writer = Some(door);
+        }
+        if access.has(libc::O_TRUNC) {
+            self.change(door, number, Vec::clear);
+        }
+        let node = &self.nodes[number];
+        let oldest = node.writer.filter(|writer| *writer != door).map(|_| node.stored.unwrap_or(0));
+        Ok(Handle { node: number, access, oldest })
+    }
+
+    fn close(&mut self, handle: Handle) {
+        let node = &mut self.nodes[handle.node];
+        if handle.access.writes() {
+            (node.writer, node.stored) = (None, Some(node.contents.len() - 1));
+        }
+        if node.writer.is_none() && self.handles.values().all(|other| other.node != handle.node) {
+            node.contents.drain(..node.contents.len() - 1);
+            node.stored = Some(0);
+        }
+    }
+
+    fn change(&mut self, door: Door, number: NodeNumber, change: impl FnOnce(&mut Vec<u8>)) {
+        self.loosen(door, number);
+        let contents = &mut self.nodes[number].contents;
+        let mut content = contents[contents.len() - 1].to_vec();
+        change(&mut content);
+        contents.push(content.into());
+    }
+
+    /// From now on, the handles of other doors need not see the latest content of a file.
+    fn loosen(&mut self, door: Door, number: NodeNumber) {
+        for (_, handle) in
+            self.handles.iter_mut().filter(|((owner, _), handle)| *owner != door && handle.node == number)
+        {
+            handle.oldest.get_or_insert(self.nodes[number].contents.len() - 1);
+        }
+    }
+
+    fn visible(&self, handle: Handle) -> Vec<Bytes> {
+        let contents = &self.nodes[handle.node].contents;
+        contents[handle.oldest.unwrap_or(contents.len() - 1)..].to_vec()
+    }
+
+    fn may_be_missing(&self, door: Door, number: NodeNumber) -> bool {
+        let node = &self.nodes[number];
+        node.stored.is_none() && node.writer.is_some_and(|writer| writer != door)
+    }
+
+    /// Returns a node and everything below it, with their paths. `path` is that of the node.
+    fn below(&self, number: NodeNumber, path: String) -> Vec<(String, NodeNumber)> {
+        let entries = self.nodes[number].entries.iter();
+        let below: Vec<_> = entries.flat_map(|(name, node)| self.below(*node, format!("{path}/{name}"))).collect();
+        [vec![(path, number)], below].concat()
+    }
+
+    /// Returns the paths of all directories, and of all files with their latest contents.
+    pub fn everything(&self) -> Vec<(String, Option<Bytes>)> {
+        let nodes = self.below(ROOT, String::new()).into_iter();
+        nodes.map(|(path, node)| (path, self.nodes[node].contents.last().cloned())).collect()
+    }
+
+    /// Returns the files whose paths and contents are known, whether or not `call` takes effect.
+    pub fn untouched_by(&self, call: &Call) -> Vec<(String, Bytes)> {
+        let is_changed = |path: &str| call.changed_paths().iter().any(|changed| path.starts_with(changed));
+        let nodes = self.below(ROOT, String::new()).into_iter();
+        let known = nodes.filter(|(path, node)| !is_changed(path) && self.nodes[*node].writer.is_none());
+        known.filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone()))).collect()
+    }
+
+    /// Returns the paths of the files whose writers were killed.
+    pub fn unsettled(&self) -> Vec<String> {
+        let is_written = |node| self.handles.values().any(|handle| handle.node == node && handle.access.writes());
+        let nodes = self.below(ROOT, String::new()).into_iter();
+        nodes
+            .filter(|(_, node)| self.nodes[*node].writer.is_some() && !is_written(*node))
+            .map(|(path, _)| path)
+            .collect()
+    }
+
+    /// Takes over what the plain client has found of such a file, if that is possible.
+    pub fn settle(&mut self, path: &str, found: &Result<Reply, Errno>) -> Result<(), String> {
+        self.check(Door::Client, &Call::ReadFile(path.to_owned()), found)?;
+        let Ok(Reply::Bytes(content)) = found else {
+            return self.remove(Door::Client, path).map_err(|error| error.to_string());
+        };
+        let node = self.find(Door::Client, path).map_err(|error| error.to_string())?;
+        self.nodes[node].contents.push(content.clone());
+        self.close(Handle { node, access: Access::UPDATE, oldest: None });
+        Ok(())
+    }
+
+    pub fn descriptors(&self) -> Vec<(Door, Descriptor)> {
+        self.handles.keys().copied().collect()
+    }
+
+    /// Returns how a file was opened, and its latest size.
+    pub fn describe(&self, door: Door, descriptor: Descriptor) -> Option<(Access, u64)> {
+        let handle = self.handles.get(&(door, descriptor))?;
+        Some((handle.access, self.nodes[handle.node].contents.last()?.len() as u64))
+    }
+
+    pub fn exists(&self, path: &str) -> bool {
+        self.find(Door::Client, path).is_ok()
+    }
+
+    /// Returns the doors that write files at or below a path.
+    pub fn writers(&self, path: &str) -> BTreeSet<Door> {
+        let below = self.find(Door::Client, path).map(|node| self.below(node, String::new())).unwrap_or_default();
+        below.into_iter().filter_map(|(_, node)| self.nodes[node].writer).collect()
+    }
+}
+
+/// Returns the part of `range` that is within `content`.
+fn clamp(range: &Range<u64>, content: &[u8]) -> Range<usize> {
+    let within = |offset: u64| offset.min(content.len() as u64) as usize;
+    within(range.start)..within(range.end)
+}
+
+impl Expected {
+    fn allows(&self, reply: &Reply) -> bool {
+        match (self, reply) {
+            (Expected::Exactly(expected), _) => expected == reply,
+            (Expected::Names { required, allowed }, Reply::Names(names)) => {
+                required.is_subset(names) && names.is_subset(allowed)
+            }
+            (Expected::Range { contents, range, may_mix }, Reply::Bytes(bytes)) => {
+                let read = range.start..range.start + bytes.len() as u64;
+                let has = |part: Range<u64>| {
+                    let found = &bytes[(part.start - read.start) as usize..(part.end - read.start) as usize];
+                    contents.iter().any(|content| content[clamp(&part, content)] == *found)
+                };
+                let page = |number: u64| read.start.max(number * PAGE_BYTES)..read.end.min((number + 1) * PAGE_BYTES);
+                let has_length = contents.iter().any(|content| clamp(range, content).len() == bytes.len());
+                contents.iter().any(|content| content[clamp(range, content)] == **bytes)
+                    || *may_mix && has_length && pages_of(&read).map(page).all(has)
+            }
+            _ => false,
+        }
+    }
+
+    fn describe(&self) -> String {
+        match self {
+            Expected::Exactly(reply) => format!("{reply:?}"),
+            Expected::Names { allowed, .. } => format!("{allowed:?}"),
+            Expected::Range { contents, range, .. } => {
+                let parts = contents.iter().map(|content| Reply::Bytes(content.slice(clamp(range, content))));
+                format!("one of {:?}", parts.collect::<Vec<_>>())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! Tests that the model refuses wrong results.
+
+use super::Door::{Client, MountA, MountB};
+use super::*;
+
+fn after(calls: &[(Door, Call)]) -> Model {
+    let mut model = Model::new();
+    for (door, call) in calls {
+        model.check(*door, call, &Ok(Reply::Done)).unwrap();
+    }
+    model
+}
+
+/// Returns those of some contents that a door may read in the file `/f`. "missing" stands for `ENOENT`.
+fn readable(model: &mut Model, door: Door) -> Vec<&'static str> {
+    let result = |text: &'static str| if text == "missing" { Err(Errno::NOENT) } else { Ok(Reply::Bytes(text.into())) };
+    let read = Call::ReadFile("/f".into());
+    ["missing", "", "a", "ab", "b"].into_iter().filter(|text| model.check(door, &read, &result(text)).is_ok()).collect()
+}
+
+#[test]
+fn other_doors_see_at_least_what_was_synced() {
+    let calls = [
+        Call::Open(0, "/f".into(), Access::APPEND),
+        Call::Write(0, 0, "a".into()),
+        Call::Sync(0),
+        Call::Write(0, 0, "b".into()),
+        Call::Close(0),
+    ]
+    .map(|call| (MountA, call));
+    assert_eq!(readable(&mut after(&calls[..2]), MountA), ["a"]);
+    assert_eq!(readable(&mut after(&calls[..2]), MountB), ["missing", "", "a"]);
+    assert_eq!(readable(&mut after(&calls[..4]), Client), ["a", "ab"]);
+    assert_eq!(readable(&mut after(&calls), MountB), ["ab"]);
+}
+
+#[test]
+fn a_killed_mount_loses_only_what_was_not_synced() {
+    let calls = [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Sync(0), Call::Kill];
+    let mut model = after(&calls.map(|call| (MountA, call)));
+    assert_eq!(model.unsettled(), ["/f"]);
+    assert!(model.settle("/f", &Err(Errno::NOENT)).is_err());
+    assert!(model.settle("/f", &Ok(Reply::Bytes("a".into()))).is_ok() && model.unsettled().is_empty());
+}
+
+#[test]
+fn a_working_directory_follows_its_renames() {
+    let mut model = after(&[
+        (Client, Call::MakeDirectory("/d1".into())),
+        (Client, Call::WriteFile("/d1/old".into(), "a".into())),
+        (MountA, Call::ChangeDirectory("/d1".into())),
+        (MountB, Call::Rename("/d1".into(), "/d2".into())),
+        (MountB, Call::MakeDirectory("/d1".into())),
+    ]);
+    let mut lists = |names: &[&str]| {
+        let names = Reply::Names(names.iter().map(ToString::to_string).collect());
+        model.check(MountA, &Call::List(".".into()), &Ok(names)).is_ok()
+    };
+    assert!(lists(&["old"]) && !lists(&[]) && !lists(&["old", "other"]));
+}

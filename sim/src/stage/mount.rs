@@ -1,0 +1,35 @@
+//! Steps of programs that use two mounts and the plain client on one tree.
+
+use super::Stage;
+use crate::mount::{Call, Door, SharedTree};
+
+impl<'s> Stage<'s> {
+    /// Mounts a directory on the machines of the users 1 and 2. No call may fail because of a fault.
+    pub async fn mount(&self) -> SharedTree<'s> {
+        self.step("mount a directory twice", SharedTree::start(self.users, false)).await
+    }
+
+    /// Makes calls one after the other. The model must explain their results.
+    pub async fn call(&self, tree: &mut SharedTree<'s>, door: Door, calls: impl IntoIterator<Item = Call>) {
+        for call in calls {
+            self.step(format!("{door:?}: {call}"), tree.call(door, call)).await;
+        }
+    }
+
+    /// Makes this many random calls.
+    pub async fn call_at_random(&self, tree: &mut SharedTree<'s>, count: u64) {
+        let mut random = self.cluster().fork_random();
+        let calls = async {
+            for _ in 0..count {
+                tree.step(&mut random).await?;
+            }
+            Ok(())
+        };
+        self.step(format_args!("{count} random calls"), calls).await;
+    }
+
+    /// Reads the whole tree through every door, and unmounts it.
+    pub async fn unmount(&self, tree: SharedTree<'s>) {
+        self.step("read everything, and unmount", tree.finish()).await;
+    }
+}

@@ -102,8 +102,7 @@ impl Admin {
     /// # Errors
     /// The new settings would contradict each other.
     pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        self.0.leader.ask(&ChangeSettings { request, first_tried, changes }, Subject::Cluster).await
+        self.0.ask_once(&ChangeSettings { changes }, Subject::Cluster).await
     }
 
     /// Adds a running metadata node to the cluster. It gets a vote when it has caught up.
@@ -111,8 +110,7 @@ impl Admin {
     /// # Errors
     /// The node does not respond at this address, or belongs to another cluster.
     pub async fn add_metadata_node(&self, node: NodeAddress) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        self.0.leader.ask(&AddMetadataNode { request, first_tried, node }, Subject::Cluster).await
+        self.0.ask_once(&AddMetadataNode { node }, Subject::Cluster).await
     }
 
     /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
@@ -120,8 +118,7 @@ impl Admin {
     /// # Errors
     /// The other metadata nodes have no majority without it.
     pub async fn remove_metadata_node(&self, node: NodeId) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        self.0.leader.ask(&RemoveMetadataNode { request, first_tried, node }, Subject::Cluster).await
+        self.0.ask_once(&RemoveMetadataNode { node }, Subject::Cluster).await
     }
 
     /// Returns the next part of a backup of the metadata. `position` is what the previous part contained, and absent for
@@ -148,8 +145,7 @@ impl Admin {
     /// # Errors
     /// The node does not exist, or too few nodes would be left for the default number of copies.
     pub async fn set_node_mode(&self, node: NodeId, mode: NodeMode) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        self.0.leader.ask(&SetNodeMode { request, first_tried, node, mode }, Subject::Cluster).await
+        self.0.ask_once(&SetNodeMode { node, mode }, Subject::Cluster).await
     }
 
     /// Counts the live copies of all chunks, or the copies that the chunks on the node `without` have elsewhere. Reads only

@@ -1,13 +1,14 @@
 //! What all operations of a client share: its connections, and what it knows about the nodes.
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Subject};
 use crate::flow::TransferWindow;
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
 use dfs_core::id::RequestId;
-use dfs_core::time::ClusterTime;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{Once, RequestKey};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::peers::Peers;
@@ -47,9 +48,21 @@ impl ClientContext {
         }
     }
 
-    /// Returns a new request id and the current cluster time. From both, the cluster recognises a repeated request.
-    pub(crate) async fn new_request(&self) -> Result<(RequestId, ClusterTime), ClientError> {
+    /// Returns the key for a new request.
+    pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
         let first_tried = self.leader.time().await?;
-        Ok((RequestId(self.world.entropy.wide_number()), first_tried))
+        Ok(RequestKey { id: RequestId(self.world.entropy.wide_number()), first_tried })
+    }
+
+    /// Sends a request that takes effect once, however often it has to be repeated. Errors name the `subject`.
+    pub(crate) async fn ask_once<R: Clone>(
+        &self,
+        request: &R,
+        subject: Subject<'_>,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        self.leader.ask(&self.new_key().await?.of(request.clone()), subject).await
     }
 }

@@ -61,9 +61,8 @@ impl Tree {
     /// # Errors
     /// The file does not exist.
     pub async fn delete(&self, target: FileTarget) -> Result<FileInfo, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = DeleteFile { request, first_tried, target };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
+        let request = DeleteFile { target };
+        self.0.ask_once(&request, Subject::File(&request.target)).await
     }
 
     /// Deletes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) listed files, and returns the ids of the
@@ -73,9 +72,8 @@ impl Tree {
         prefix: impl Into<String>,
         files: Vec<FileId>,
     ) -> Result<Vec<FileId>, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = DeleteFiles { request, first_tried, prefix: prefix.into(), files };
-        self.0.leader.ask(&request, Subject::Cluster).await
+        let request = DeleteFiles { prefix: prefix.into(), files };
+        self.0.ask_once(&request, Subject::Cluster).await
     }
 
     /// Creates a directory, and the directories in its path that do not exist. It stays when it is empty. If the
@@ -88,9 +86,8 @@ impl Tree {
         name: FileName,
         attributes: impl Into<FileAttributes>,
     ) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = MakeDirectory { request, first_tried, name, attributes: attributes.into(), is_exclusive: false };
-        self.0.leader.ask(&request, Subject::Upload(&request.name)).await
+        let request = MakeDirectory { name, attributes: attributes.into(), is_exclusive: false };
+        self.0.ask_once(&request, Subject::Upload(&request.name)).await
     }
 
     /// Removes a directory. If it is not empty, it is removed together with its last entry if `when_empty` is true, and
@@ -99,10 +96,9 @@ impl Tree {
     /// # Errors
     /// The directory does not exist, or is not empty.
     pub async fn remove_directory(&self, name: FileName, when_empty: bool) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
         let target = FileTarget::Name(name.clone());
-        let request = RemoveDirectory { request, first_tried, name, when_empty };
-        self.0.leader.ask(&request, Subject::File(&target)).await
+        let request = RemoveDirectory { name, when_empty };
+        self.0.ask_once(&request, Subject::File(&target)).await
     }
 
     /// Renames a file, or a directory with everything in it. Existing files are never replaced.
@@ -119,9 +115,8 @@ impl Tree {
     /// # Errors
     /// `from` does not exist, or `to` exists and must not be replaced.
     pub async fn copy(&self, from: FileTarget, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = CopyFile { request, first_tried, from, to, replace };
-        match self.0.leader.ask(&request, Subject::Upload(&request.to)).await {
+        let request = CopyFile { from, to, replace };
+        match self.0.ask_once(&request, Subject::Upload(&request.to)).await {
             Err(ClientError::Refused(Refusal::NotFound)) => Err(ClientError::NotFound { target: request.from }),
             copied => copied,
         }
@@ -167,23 +162,20 @@ impl Tree {
         change: AttributeChange,
         extended: Option<ExtendedChange>,
     ) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = SetAttributes { request, first_tried, target, change, extended };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
+        let request = SetAttributes { target, change, extended };
+        self.0.ask_once(&request, Subject::File(&request.target)).await
     }
 
     /// Like [`Tree::make_directory`], but fails if the directory exists.
     pub async fn make_new_directory(&self, name: FileName, attributes: FileAttributes) -> Result<(), ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = MakeDirectory { request, first_tried, name, attributes, is_exclusive: true };
-        self.0.leader.ask(&request, Subject::Upload(&request.name)).await
+        let request = MakeDirectory { name, attributes, is_exclusive: true };
+        self.0.ask_once(&request, Subject::Upload(&request.name)).await
     }
 
     /// Like [`Tree::move_name`]. With `replaces`, a file replaces a file, and a directory replaces an empty directory.
     pub async fn rename(&self, from: FileName, to: FileName, replaces: bool) -> Result<MovedName, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
-        let request = MoveName { request, first_tried, from, to, replaces };
-        self.0.leader.ask(&request, Subject::Move { from: &request.from, to: &request.to }).await
+        let request = MoveName { from, to, replaces };
+        self.0.ask_once(&request, Subject::Move { from: &request.from, to: &request.to }).await
     }
 
     /// Returns the number of copies of a file, or of new files below a directory.
@@ -197,9 +189,8 @@ impl Tree {
     /// # Errors
     /// Nothing has the name, or the cluster has fewer storage nodes than copies.
     pub async fn set_replication(&self, name: FileName, copies: Option<u8>) -> Result<Replication, ClientError> {
-        let (request, first_tried) = self.0.new_request().await?;
         let (target, now) = (FileTarget::Name(name.clone()), self.0.world.wall_clock.now());
-        self.0.leader.ask(&SetReplication { request, first_tried, name, copies, now }, Subject::File(&target)).await
+        self.0.ask_once(&SetReplication { name, copies, now }, Subject::File(&target)).await
     }
 
     /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.

@@ -5,33 +5,7 @@
 //! the entries are batched. The leader adds to an entry what cannot be derived from the state, such as the time and the
 //! chosen storage nodes. `apply` checks these values.
 //!
-//! The state has these tables. The first byte of a key identifies the table.
-//!
-//! | table | key | value |
-//! |---|---|---|
-//! | cluster | | cluster id and settings |
-//! | token secret | | the secret from which the keys of storage nodes are derived |
-//! | counters | | time, next ids, totals |
-//! | tree | directory, component (followed by `/` if it is a directory) | the file or directory with this name |
-//! | directories | directory | parent and component, which give the names; longest name below; number of entries |
-//! | files | file | state, size and content |
-//! | groups | file, group | assigned storage nodes, checksums and copies of up to 16 chunks (`group`) |
-//! | nonces | nonce (random id of an upload) | the open upload |
-//! | open uploads | name | the files that they create, newest first |
-//! | nodes | node | latest process start, data directory, address, mode |
-//! | requests | request id | the result, which is kept for retries |
-//! | request order | number, from the oldest request | request id |
-//! | placed on | node, generation, file, group: this store of the node has copies of the group (`group_index`) | empty |
-//! | repair needs | kind of repair, file, group: the group needs this repair (`group_index`) | empty |
-//! | receipts | number | the result of a repair order (`receipt`) |
-//! | events | number | a decision of the leader or an operator (`event`) |
-//! | extents | file, number | a range of uploaded bytes, or a hole (`extent`) |
-//! | uses | content, file: the file has extents of what was uploaded for `content` | empty |
-//! | unused | time, file: the file version has had no name since then | empty |
-//! | removed | name, time, file: the file version had this name, and was deleted or replaced then (`removal`) | empty |
-//! | freed | number | uploaded bytes that no file uses any more (`reclaim`) |
-//! | leaderships | random id | the last position of an earlier leadership (`history`) |
-//! | abandoned | file | an upload that a recovery has closed (`recovery`) |
+//! The module `tables` lists all tables of the state, with the types of their keys and records.
 //!
 //! **Copies and stores.** A *store* is the data directory of a storage node. The record of a node has a *generation*,
 //! which increases when the node registers with another store. Each recorded copy has the generation of its store, and
@@ -53,6 +27,7 @@ mod copy_count;
 mod copy_limit;
 mod directory;
 mod edit;
+mod entry;
 mod error;
 mod event;
 mod extent;
@@ -63,7 +38,6 @@ mod group_index;
 mod history;
 pub mod inspect;
 mod inventory;
-mod key;
 mod layout;
 mod level;
 mod listing;
@@ -85,6 +59,8 @@ mod resume;
 mod small_file;
 mod storage_nodes;
 mod surplus;
+mod table;
+mod tables;
 mod totals;
 mod transaction;
 mod tree;
@@ -96,12 +72,13 @@ mod view;
 mod tests;
 
 pub use command::{
-    Allocation, Command, ConfirmPosition, CreateUpload, CreatedUpload, Entry, Initialise, LogCommand, Outcome,
-    PlaceGroup, ReclaimSpace, RecordCopies, RecordEvents, RecordReceipts, RecordRequest, RegisterNode, ReserveIds,
+    Allocation, Command, ConfirmPosition, CreateUpload, CreatedUpload, Initialise, LogCommand, Outcome, PlaceGroup,
+    Proposal, ReclaimSpace, RecordCopies, RecordEvents, RecordReceipts, RecordRequest, RegisterNode, ReserveIds,
     StoreSmallFile, Tick, UncountCopies,
 };
 pub use copies::{KnownChunk, KnownPage, known_chunks};
 pub use copy_count::count_copies;
+pub use entry::{Caller, Entry};
 pub use error::{DamagedRecord, MetadataError, StateError};
 pub use event::events;
 pub use extent::list_extents;
@@ -109,8 +86,6 @@ pub use group_facts::{chunk_facts, group_facts};
 pub use group_index::{scan_groups, unindexed_groups};
 pub use history::{HistoryProgress, has_position};
 pub use inventory::check_inventory;
-/// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
-pub use key::TOKEN_SECRET as SECRET_KEY;
 pub use level::{find_entry, list_level};
 pub use listing::list;
 pub use open_upload::list_uploads;
@@ -134,6 +109,9 @@ pub use view::{AppliedEntry, Changes, Pairs, StateOverlay, StateReader};
 use crate::refusal::Refusal;
 use transaction::Transaction;
 
+/// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
+pub const SECRET_KEY: [u8; 1] = [tables::TOKEN_SECRET.number()];
+
 /// Computes how one log entry changes the state. If the command is refused, only cluster time advances and expired
 /// request results are removed. A state that is known to be an old copy refuses every command, and does not change.
 ///
@@ -148,7 +126,7 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
     tx.advance(entry.time);
     request::expire(&mut tx)?;
     let unchanged = tx.clone();
-    match entry.command.execute(&mut tx) {
+    match entry.execute(&mut tx) {
         Ok(outcome) => {
             tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged)?);
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })

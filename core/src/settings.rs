@@ -14,7 +14,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The settings of the whole cluster.
+///
+/// They are stored and sent as a list of numbers and values. A setting that is absent has its default, and one that this build
+/// does not know is ignored. So a new setting changes no format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "Vec<(u16, u64)>", try_from = "Vec<(u16, u64)>")]
 pub struct ClusterSettings {
     /// The number of copies of each chunk, unless a file or its directory has another number.
     pub replication: u8,

@@ -8,8 +8,8 @@ use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, DiscardUnknown, ForwardRequest, ReadBackup, RemoveMetadataNode, ServeForwarded,
-    SetNodeMode, StorageLoad, WhoLeads,
+    AddMetadataNode, ChangeSettings, DiscardUnknown, ForwardRequest, Once, ReadBackup, RemoveMetadataNode,
+    ServeForwarded, SetNodeMode, StorageLoad, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -73,10 +73,10 @@ async fn each_role_can_only_send_its_own_requests() {
                 ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &Role::ALL,
-                ChangeSettings::METHOD
-                | AddMetadataNode::METHOD
-                | RemoveMetadataNode::METHOD
-                | SetNodeMode::METHOD
+                Once::<ChangeSettings>::METHOD
+                | Once::<AddMetadataNode>::METHOD
+                | Once::<RemoveMetadataNode>::METHOD
+                | Once::<SetNodeMode>::METHOD
                 | DiscardUnknown::METHOD
                     if service == Service::Namespace =>
                 {

@@ -26,15 +26,16 @@ use crate::metadata::node_watcher::{FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::Seat;
+use dfs_core::id::Role;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
-use dfs_core::meta;
+use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
     DeleteFile, DeleteFiles, DiscardUnknown, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted,
     ListEvents, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory,
-    MoveName, NodeHistory, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload,
+    MoveName, NodeHistory, Once, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload,
     SetAttributes, SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
@@ -125,7 +126,9 @@ impl Actor for NamespaceActor {
 
 impl NamespaceArguments {
     async fn serve(&self, inbound: InboundRequest) {
-        let (raft, client) = (&self.raft, &*inbound.peer.name.clone());
+        let name = inbound.peer.name.clone();
+        let caller = if inbound.peer.role == Role::Admin { Caller::Admin(name) } else { Caller::Client(name) };
+        let (raft, client) = (&self.raft, &caller);
         if !DIAGNOSIS.contains(&inbound.method)
             && let Err(refusal) = raft.check_history()
         {
@@ -136,10 +139,10 @@ impl NamespaceArguments {
             AllocateGroup::METHOD => {
                 respond(inbound, |request, deadline| self.allocate(request, client, deadline)).await;
             }
-            CommitFile::METHOD => respond(inbound, |request: CommitFile, _| self.commit(request)).await,
+            CommitFile::METHOD => respond(inbound, |request: CommitFile, _| self.commit(request, client)).await,
             PrepareFile::METHOD => respond(inbound, |request, deadline| self.prepare(request, client, deadline)).await,
             StoreFile::METHOD => respond(inbound, |request, _| self.store(request, client)).await,
-            ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request)).await,
+            ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request, client)).await,
             LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
             StatFile::METHOD => {
                 respond(inbound, |StatFile { target }, _| raft.look_up(move |view| meta::stat(view, &target))).await;
@@ -160,15 +163,29 @@ impl NamespaceArguments {
                 })
                 .await;
             }
-            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client)).await,
-            OpenFile::METHOD => respond(inbound, |request, _| self.open(request, client)).await,
-            DeleteFile::METHOD => respond(inbound, |request: DeleteFile, _| raft.write(request)).await,
-            DeleteFiles::METHOD => respond(inbound, |request: DeleteFiles, _| raft.write(request)).await,
-            MoveName::METHOD => respond(inbound, |request: MoveName, _| raft.write(request)).await,
-            MakeDirectory::METHOD => respond(inbound, |request: MakeDirectory, _| raft.write(request)).await,
-            RemoveDirectory::METHOD => respond(inbound, |request: RemoveDirectory, _| raft.write(request)).await,
-            CopyFile::METHOD => respond(inbound, |request: CopyFile, _| raft.write(request)).await,
-            SetAttributes::METHOD => respond(inbound, |request: SetAttributes, _| raft.write(request)).await,
+            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client.name())).await,
+            OpenFile::METHOD => respond(inbound, |request, _| self.open(request, client.name())).await,
+            Once::<DeleteFile>::METHOD => {
+                respond(inbound, |request: Once<DeleteFile>, _| raft.write_for(client, request)).await
+            }
+            Once::<DeleteFiles>::METHOD => {
+                respond(inbound, |request: Once<DeleteFiles>, _| raft.write_for(client, request)).await
+            }
+            Once::<MoveName>::METHOD => {
+                respond(inbound, |request: Once<MoveName>, _| raft.write_for(client, request)).await
+            }
+            Once::<MakeDirectory>::METHOD => {
+                respond(inbound, |request: Once<MakeDirectory>, _| raft.write_for(client, request)).await
+            }
+            Once::<RemoveDirectory>::METHOD => {
+                respond(inbound, |request: Once<RemoveDirectory>, _| raft.write_for(client, request)).await
+            }
+            Once::<CopyFile>::METHOD => {
+                respond(inbound, |request: Once<CopyFile>, _| raft.write_for(client, request)).await
+            }
+            Once::<SetAttributes>::METHOD => {
+                respond(inbound, |request: Once<SetAttributes>, _| raft.write_for(client, request)).await
+            }
             FindEntry::METHOD => {
                 respond(inbound, |FindEntry { name }, _| raft.look_up(move |view| meta::find_entry(view, &name))).await;
             }
@@ -181,9 +198,13 @@ impl NamespaceArguments {
             NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
             ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
-            ChangeSettings::METHOD => respond(inbound, |request, _| self.change_settings(request, client)).await,
-            SetNodeMode::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
-            SetReplication::METHOD => respond(inbound, |request: SetReplication, _| raft.write(request)).await,
+            Once::<ChangeSettings>::METHOD => {
+                respond(inbound, |request, _| self.change_settings(request, client)).await
+            }
+            Once::<SetNodeMode>::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
+            Once::<SetReplication>::METHOD => {
+                respond(inbound, |request: Once<SetReplication>, _| raft.write_for(client, request)).await
+            }
             ShowReplication::METHOD => {
                 respond(inbound, |ShowReplication { name }, _| {
                     raft.read(move |view| meta::show_replication(view, &name))
@@ -198,8 +219,10 @@ impl NamespaceArguments {
             }
             ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
             CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
-            AddMetadataNode::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
-            RemoveMetadataNode::METHOD => respond(inbound, |request, _| self.remove_member(request, client)).await,
+            Once::<AddMetadataNode>::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
+            Once::<RemoveMetadataNode>::METHOD => {
+                respond(inbound, |request, _| self.remove_member(request, client)).await
+            }
             DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
             ReadBackup::METHOD => {
                 respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;

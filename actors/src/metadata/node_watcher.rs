@@ -30,7 +30,7 @@ use dfs_core::placement::PlacementCandidate;
 use dfs_core::repair::NodeFacts;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::slowness::SlowPeer;
-use dfs_core::wire::metadata::{Health, NodeMode, SetNodeMode, StorageLoad};
+use dfs_core::wire::metadata::{Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
@@ -326,8 +326,8 @@ impl Actor for NodeWatcher {
 /// Begins the drain of a node whose disk has had `errors` errors.
 async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     let WatcherArguments { raft, events, entropy, .. } = arguments;
-    let (request, first_tried) = (RequestId(entropy.wide_number()), raft.cluster_time());
-    if raft.write(SetNodeMode { request, first_tried, node, mode: NodeMode::Draining }).await.is_ok() {
+    let key = RequestKey { id: RequestId(entropy.wide_number()), first_tried: raft.cluster_time() };
+    if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
         let text = format!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
         tracing::warn!("{text}");
         events.add("mode", Some(node), text);

@@ -12,8 +12,9 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
     AllocateGroup, ChunkLocation, CommitFile, CreateFile, CreatedFile, DeleteFile, DeleteFiles, EntryPage, FileInfo,
     FileTarget, FoundUpload, GroupHolder, GroupLocations, GroupPage, GroupPlacement, GroupReport, Leadership,
-    ListEntry, ListFiles, LocateGroups, LocateUpload, OpenFile, OpenedFile, PrepareFile, PreparedFile, RecordedChunk,
-    ResumeUpload, ResumedUpload, ShowTime, StatFile, StoreFile, UploadDifference, UploadGroup, UploadPage, WhoLeads,
+    ListEntry, ListFiles, LocateGroups, LocateUpload, Once, OpenFile, OpenedFile, PrepareFile, PreparedFile,
+    RecordedChunk, ResumeUpload, ResumedUpload, ShowTime, StatFile, StoreFile, UploadDifference, UploadGroup,
+    UploadPage, WhoLeads,
 };
 use dfs_core::wire::{NodeAddress, Request};
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
@@ -435,9 +436,17 @@ impl Dispatch for Member {
                 }
                 ListFiles::METHOD => answer(inbound, &metadata, Some(node), |r| Ok(metadata.list(&r))).await,
                 LocateGroups::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.locate(&r)).await,
-                DeleteFile::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.delete(&r)).await,
-                DeleteFiles::METHOD => {
-                    answer(inbound, &metadata, Some(node), |r| Ok(metadata.delete_files(&r))).await;
+                Once::<DeleteFile>::METHOD => {
+                    answer(inbound, &metadata, Some(node), |r: Once<DeleteFile>| metadata.delete(&r.request)).await
+                }
+                Once::<DeleteFiles>::METHOD => {
+                    answer(
+                        inbound,
+                        &metadata,
+                        Some(node),
+                        |r: Once<DeleteFiles>| Ok(metadata.delete_files(&r.request)),
+                    )
+                    .await;
                 }
                 _ => drop(inbound.into_exchange().refuse(Refusal::UnknownMethod).await),
             }

@@ -1,8 +1,8 @@
 //! Changes the attributes of files and directories.
 
 use super::error::MetadataError;
-use super::key;
-use super::record::{DirectoryRecord, FileRecord, read_referred};
+use super::record::{DirectoryRecord, FileRecord};
+use super::tables::{DIRECTORIES, FILES};
 use super::transaction::Transaction;
 use super::tree::{self, NameLookup};
 use crate::id::{DirectoryId, FileId};
@@ -23,10 +23,10 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<(), Meta
 }
 
 fn of_file(tx: &mut Transaction<'_>, file: FileId, request: &SetAttributes) -> Result<(), MetadataError> {
-    let record = tx.get::<FileRecord>(&key::file(file))?;
+    let record = tx.get(FILES, file)?;
     let record = record.filter(|record| record.committed().is_some()).ok_or(Refusal::NotFound)?;
     let extended = record.extended.changed(request.extended.as_ref())?;
-    tx.put(key::file(file), &FileRecord { attributes: request.change.apply(record.attributes), extended, ..record });
+    tx.put(FILES, file, &FileRecord { attributes: request.change.apply(record.attributes), extended, ..record });
     Ok(())
 }
 
@@ -35,9 +35,9 @@ fn of_directory(
     directory: DirectoryId,
     request: &SetAttributes,
 ) -> Result<(), MetadataError> {
-    let record: DirectoryRecord = read_referred(&tx.state, &key::directory(directory))?;
+    let record = DIRECTORIES.referred(&tx.state, directory)?;
     let kept = Some(request.change.apply(record.kept.unwrap_or(WallTime(0).into())));
     let extended = record.extended.changed(request.extended.as_ref())?;
-    tx.put(key::directory(directory), &DirectoryRecord { kept, extended, ..record });
+    tx.put(DIRECTORIES, directory, &DirectoryRecord { kept, extended, ..record });
     Ok(())
 }

@@ -1,7 +1,10 @@
 //! All commands of the Raft log, in one table.
 //!
-//! A row has the type of the command, the type of its result, and the function that executes the command. The order of
-//! the rows is the format of the log and of kept results. Once released, rows can only be added at the end.
+//! A row says how often the command may take effect, and has its type, the type of its result, and the function that executes
+//! it. A `once` command can be written only with a request key, as a [`Once`]. A `repeatable` one has no further effect when it
+//! is repeated, or is written by the leader for its own purposes.
+//!
+//! The order of the rows is the format of the log and of kept results. Once released, rows can only be added at the end.
 
 use super::error::MetadataError;
 use super::group::PlacedNode;
@@ -11,34 +14,37 @@ use super::{
     attribute, directory, event, extent, history, membership, receipt, reclaim, recovery, removal, rename, replication,
     report, request, resume, small_file, surplus, upload,
 };
-use crate::checksum::Digest;
 use crate::id::{
-    BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, NodeName, RequestId, StoreId,
-    UploadNonce,
+    BlobId, BootId, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, NodeName, StoreId, UploadNonce,
 };
-use crate::limit::{COMMAND_BYTES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
+use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::location::Location;
-use crate::position::{LeadershipId, LogPosition};
+use crate::position::LogPosition;
 use crate::quorum::WriteQuorum;
-use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
-use crate::wire;
 use crate::wire::membership::{DroppedCopies, InventoryRecord, LateReport, Receipt};
 use crate::wire::metadata::{
     AllocateGroup, ChangeSettings, ChunkReport, CommitFile, CopyFile, CreateFile, DeleteFile, DeleteFiles,
-    DiscardUnknown, Edit, Event, FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, RemoveDirectory,
-    Replication, ResumeUpload, SetAttributes, SetNodeMode, SetReplication,
+    DiscardUnknown, Edit, Event, FileInfo, FoundUpload, MakeDirectory, MoveName, MovedName, Once, RemoveDirectory,
+    Replication, RequestKey, ResumeUpload, SetAttributes, SetNodeMode, SetReplication,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
+/// A command with the request key that it needs, if any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    pub(super) request: Option<RequestKey>,
+    pub(super) command: Command,
+}
+
 /// A type of command that can be written to the Raft log.
-pub trait LogCommand: Into<Command> {
+pub trait LogCommand: Into<Proposal> {
     /// The type of the command's result.
     type Outcome;
 
@@ -47,7 +53,7 @@ pub trait LogCommand: Into<Command> {
 }
 
 macro_rules! commands {
-    ($($command:ident => $outcome:ty, $execute:path;)+) => {
+    ($($times:ident $command:ident => $outcome:ty, $execute:path;)+) => {
         /// A command in the Raft log.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[allow(missing_docs, reason = "each variant is documented at its type")]
@@ -59,13 +65,14 @@ macro_rules! commands {
         pub enum Outcome { $($command($outcome)),+ }
 
         $(
-            impl From<$command> for Command {
-                fn from(command: $command) -> Command {
-                    Command::$command(command)
+            impl From<commands!(@type $times $command)> for Proposal {
+                fn from(written: commands!(@type $times $command)) -> Proposal {
+                    let (request, command) = commands!(@parts $times written);
+                    Proposal { request, command: Command::$command(command) }
                 }
             }
 
-            impl LogCommand for $command {
+            impl LogCommand for commands!(@type $times $command) {
                 type Outcome = $outcome;
 
                 fn outcome(outcome: Outcome) -> Option<$outcome> {
@@ -78,47 +85,51 @@ macro_rules! commands {
         )+
 
         impl Command {
-            fn run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
+            pub(super) fn run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
                 Ok(match self { $(Command::$command(command) => Outcome::$command($execute(tx, command)?)),+ })
             }
         }
 
         impl Outcome {
-            fn is_of(&self, command: &Command) -> bool {
+            pub(super) fn is_of(&self, command: &Command) -> bool {
                 matches!((self, command), $((Outcome::$command(_), Command::$command(_)))|+)
             }
         }
     };
+    (@type once $command:ident) => { Once<$command> };
+    (@type repeatable $command:ident) => { $command };
+    (@parts once $written:ident) => { (Some($written.key), $written.request) };
+    (@parts repeatable $written:ident) => { (None, $written) };
 }
 
 commands! {
-    Initialise     => (),              membership::initialise;
-    Tick           => (),              tick;
-    RegisterNode   => Incarnation,     membership::register;
-    CreateUpload   => CreatedUpload,   upload::create;
-    PlaceGroup     => Allocation,      upload::allocate;
-    CommitFile     => FileInfo,        upload::commit;
-    DeleteFile     => FileInfo,        removal::delete;
-    RecordCopies   => (),              report::record_copies;
-    ChangeSettings => ClusterSettings, membership::change_settings;
-    ResumeUpload   => FoundUpload,     resume::resume;
-    MoveName       => MovedName,       rename::move_name;
-    RecordReceipts => (),              receipt::record;
-    MakeDirectory  => (),              directory::make;
-    RemoveDirectory => (),             directory::remove;
-    CopyFile       => FileInfo,        extent::copy;
-    ReclaimSpace   => bool,            reclaim::reclaim;
-    UncountCopies  => DroppedCopies,   surplus::uncount;
-    DeleteFiles    => Vec<FileId>,     removal::delete_listed;
-    ReserveIds     => ReservedIds,     small_file::reserve;
-    StoreSmallFile => FileInfo,        small_file::store;
-    SetNodeMode    => (),              membership::set_mode;
-    SetReplication => Replication,     replication::set;
-    ConfirmPosition => bool,           history::confirm;
-    DiscardUnknown => bool,            recovery::discard_unknown;
-    RecordRequest  => (),              request::record;
-    RecordEvents   => (),              event::record;
-    SetAttributes  => (),              attribute::set;
+    repeatable Initialise      => (),              membership::initialise;
+    repeatable Tick            => (),              tick;
+    repeatable RegisterNode    => Incarnation,     membership::register;
+    repeatable CreateUpload    => CreatedUpload,   upload::create;
+    repeatable PlaceGroup      => Allocation,      upload::allocate;
+    repeatable CommitFile      => FileInfo,        upload::commit;
+    once       DeleteFile      => FileInfo,        removal::delete;
+    repeatable RecordCopies    => (),              report::record_copies;
+    once       ChangeSettings  => ClusterSettings, membership::change_settings;
+    repeatable ResumeUpload    => FoundUpload,     resume::resume;
+    once       MoveName        => MovedName,       rename::move_name;
+    repeatable RecordReceipts  => (),              receipt::record;
+    once       MakeDirectory   => (),              directory::make;
+    once       RemoveDirectory => (),              directory::remove;
+    once       CopyFile        => FileInfo,        extent::copy;
+    repeatable ReclaimSpace    => bool,            reclaim::reclaim;
+    repeatable UncountCopies   => DroppedCopies,   surplus::uncount;
+    once       DeleteFiles     => Vec<FileId>,     removal::delete_listed;
+    repeatable ReserveIds      => ReservedIds,     small_file::reserve;
+    repeatable StoreSmallFile  => FileInfo,        small_file::store;
+    once       SetNodeMode     => (),              membership::set_mode;
+    once       SetReplication  => Replication,     replication::set;
+    repeatable ConfirmPosition => bool,            history::confirm;
+    repeatable DiscardUnknown  => bool,            recovery::discard_unknown;
+    once       RecordRequest   => (),              request::record;
+    repeatable RecordEvents    => (),              event::record;
+    once       SetAttributes   => (),              attribute::set;
 }
 
 /// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
@@ -133,7 +144,7 @@ pub struct Initialise {
     pub secret: TokenSecret,
 }
 
-/// Changes nothing except cluster time, which every [`Entry`] advances. The leader writes this command when there are
+/// Changes nothing except cluster time, which every [`Entry`](super::Entry) advances. The leader writes this command when there are
 /// no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick;
@@ -149,12 +160,7 @@ pub struct ConfirmPosition {
 
 /// Records that a request was executed outside the state machine, such as a change of the Raft members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordRequest {
-    /// The random id of the request.
-    pub request: RequestId,
-    /// The cluster time when the client first tried the request.
-    pub first_tried: ClusterTime,
-}
+pub struct RecordRequest;
 
 /// Adds to the log of decisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -275,7 +281,7 @@ pub struct UncountCopies {
     pub alive: BTreeSet<NodeId>,
 }
 
-/// An open upload, like [`CreatedFile`](wire::metadata::CreatedFile) but without the addresses of nodes.
+/// An open upload, like [`CreatedFile`](crate::wire::metadata::CreatedFile) but without the addresses of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedUpload {
     /// The id of the file version that the upload creates.
@@ -286,7 +292,7 @@ pub struct CreatedUpload {
     pub first_group: Option<Allocation>,
 }
 
-/// The storage nodes that are assigned to a group of chunks, like [`GroupPlacement`](wire::metadata::GroupPlacement)
+/// The storage nodes that are assigned to a group of chunks, like [`GroupPlacement`](crate::wire::metadata::GroupPlacement)
 /// but without addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allocation {
@@ -305,50 +311,12 @@ pub struct Allocation {
     pub nodes: Vec<NodeId>,
 }
 
-/// One entry of the Raft log of the metadata cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    /// Cluster time by the clock of the leader that created the entry. The time of the state is the highest of all
-    /// entries.
-    pub time: ClusterTime,
-    /// The leadership that created the entry.
-    pub leadership: LeadershipId,
-    /// The command that changes the state.
-    pub command: Command,
-}
-
-impl Entry {
-    /// Checks that the entry is not too large for the log. The leader calls this before it proposes the entry.
-    ///
-    /// # Errors
-    /// [`Refusal::TooLarge`] if the entry encodes to more than [`COMMAND_BYTES_MAX`] bytes.
-    pub fn check_size(&self) -> Result<(), Refusal> {
-        if wire::encode(self).len() <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
-    }
-}
-
 impl Command {
     /// Removes what backups must not contain.
     pub fn hide_secrets(&mut self) {
         if let Command::Initialise(Initialise { secret, .. }) = self {
             *secret = TokenSecret::HIDDEN;
         }
-    }
-
-    /// Returns a digest of what was requested. A retry of a request has the same digest, even if the leader chooses
-    /// other storage nodes or random numbers for it.
-    #[must_use]
-    pub fn request_digest(&self) -> Digest {
-        let mut request = self.clone();
-        match &mut request {
-            Command::CreateUpload(CreateUpload { nodes, random, .. }) => {
-                nodes.clear();
-                *random = 0;
-            }
-            Command::PlaceGroup(PlaceGroup { nodes, .. }) => nodes.clear(),
-            _ => {}
-        }
-        Digest::of(&wire::encode(&request))
     }
 
     /// Returns the maximum number of files, chunks or copies that the command changes. The time that it takes depends on
@@ -365,46 +333,10 @@ impl Command {
         };
         changes.max(1)
     }
-
-    /// Executes the command. A command with a request id is executed only once: a retry returns the first result.
-    pub(super) fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
-        if !matches!(self, Command::Initialise(_) | Command::Tick(_)) {
-            tx.cluster()?;
-        }
-        let (id, first_tried) = match self {
-            Command::DeleteFile(request) => (request.request, request.first_tried),
-            Command::DeleteFiles(request) => (request.request, request.first_tried),
-            Command::ChangeSettings(request) => (request.request, request.first_tried),
-            Command::MoveName(request) => (request.request, request.first_tried),
-            Command::MakeDirectory(request) => (request.request, request.first_tried),
-            Command::RemoveDirectory(request) => (request.request, request.first_tried),
-            Command::CopyFile(request) => (request.request, request.first_tried),
-            Command::SetReplication(request) => (request.request, request.first_tried),
-            Command::SetNodeMode(request) => (request.request, request.first_tried),
-            Command::SetAttributes(request) => (request.request, request.first_tried),
-            Command::RecordRequest(request) => (request.request, request.first_tried),
-            _ => return self.run(tx),
-        };
-        match request::kept(tx, id, first_tried)? {
-            Some(outcome) if outcome.is_of(self) => Ok(outcome),
-            Some(_) => Err(Refusal::Malformed.into()),
-            None => {
-                let outcome = self.run(tx)?;
-                request::keep(tx, id, outcome.clone())?;
-                Ok(outcome)
-            }
-        }
-    }
 }
 
 fn tick(_: &mut Transaction<'_>, _: &Tick) -> Result<(), MetadataError> {
     Ok(())
-}
-
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {} ms", self.command, self.time.0)
-    }
 }
 
 impl fmt::Display for Command {
@@ -424,45 +356,45 @@ impl fmt::Display for Command {
                 write!(f, "store {:?} as file {} (nonce {})", create.name.as_str(), blob.file, create.nonce)
             }
             Command::CommitFile(request) => write!(f, "commit file {} ({} bytes)", request.file, request.size),
-            Command::DeleteFile(request) => write!(f, "delete {:?} (request {})", request.target, request.request),
-            Command::DeleteFiles(DeleteFiles { request, prefix, files, .. }) => {
-                write!(f, "delete {} files below {prefix:?} (request {request})", files.len())
+            Command::DeleteFile(request) => write!(f, "delete {:?}", request.target),
+            Command::DeleteFiles(DeleteFiles { prefix, files, .. }) => {
+                write!(f, "delete {} files below {prefix:?}", files.len())
             }
             Command::RecordCopies(RecordCopies { reporter, incarnation, reports }) => {
                 write!(f, "record {} late reports of node {reporter} (incarnation {incarnation})", reports.len())
             }
             Command::ChangeSettings(request) => {
-                write!(f, "change settings (request {}):", request.request)?;
+                write!(f, "change settings:")?;
                 request.changes.iter().try_for_each(|change| write!(f, " {}={}", change.key, change.value))
             }
-            Command::SetNodeMode(SetNodeMode { request, node, mode, .. }) => {
-                write!(f, "set node {node} to {mode} (request {request})")
+            Command::SetNodeMode(SetNodeMode { node, mode, .. }) => {
+                write!(f, "set node {node} to {mode}")
             }
-            Command::SetReplication(SetReplication { request, name, copies, .. }) => {
-                write!(f, "set the copies of {:?} to {copies:?} (request {request})", name.as_str())
+            Command::SetReplication(SetReplication { name, copies, .. }) => {
+                write!(f, "set the copies of {:?} to {copies:?}", name.as_str())
             }
             Command::SetAttributes(request) => {
-                write!(f, "set attributes of {:?} (request {})", request.target, request.request)
+                write!(f, "set attributes of {:?}", request.target)
             }
             Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
             Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
-            Command::RecordRequest(RecordRequest { request, .. }) => write!(f, "record request {request}"),
+            Command::RecordRequest(_) => write!(f, "record a request"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::ResumeUpload(request) => {
                 write!(f, "resume {:?} (nonce {})", request.name.as_str(), request.nonce)
             }
             Command::MoveName(request) => {
                 let (from, to) = (request.from.as_str(), request.to.as_str());
-                write!(f, "move {from:?} to {to:?} (request {})", request.request)
+                write!(f, "move {from:?} to {to:?}")
             }
             Command::MakeDirectory(request) => {
-                write!(f, "make directory {:?} (request {})", request.name.as_str(), request.request)
+                write!(f, "make directory {:?}", request.name.as_str())
             }
             Command::RemoveDirectory(request) => {
-                write!(f, "remove directory {:?} (request {})", request.name.as_str(), request.request)
+                write!(f, "remove directory {:?}", request.name.as_str())
             }
             Command::CopyFile(request) => {
-                write!(f, "copy {:?} to {:?} (request {})", request.from, request.to.as_str(), request.request)
+                write!(f, "copy {:?} to {:?}", request.from, request.to.as_str())
             }
             Command::ReclaimSpace(ReclaimSpace { deleted_before, expired_uploads, .. }) => {
                 write!(f, "reclaim space (deleted before {deleted_before}, {} expired uploads)", expired_uploads.len())

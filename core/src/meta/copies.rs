@@ -2,10 +2,8 @@
 
 use super::error::StateError;
 use super::generation::StoreGenerations;
-use super::group::GroupRecord;
-use super::key;
-use super::record::{FileRecord, Record, damaged, read_referred};
-use super::view::{StateReader, scan_table};
+use super::tables::{FILES, GROUPS};
+use super::view::StateReader;
 use crate::checksum::Digest;
 use crate::id::{BlobId, ChunkId, Epoch, FileId, GroupIndex, NodeId};
 
@@ -38,16 +36,13 @@ pub fn known_chunks(
     after: Option<(FileId, GroupIndex)>,
     limit: usize,
 ) -> Result<KnownPage, StateError> {
-    let after = after.map(|(file, group)| key::group(file, group));
     let mut generations = StoreGenerations::default();
     let mut page = KnownPage::default();
     let mut last: Option<BlobId> = None;
-    for (own, value) in scan_table(view, key::GROUP, after, limit)? {
-        let (file, index) = key::parse_group(&own).ok_or_else(|| damaged::<GroupRecord>(&own))?;
-        let group = GroupRecord::from_bytes(&own, &value)?;
+    for ((file, index), group) in GROUPS.range(..).after_key(after).rows(view, limit)? {
         let blob = match last.filter(|last| last.file == file) {
             Some(blob) => blob,
-            None => read_referred::<FileRecord>(view, &key::file(file))?.blob(file),
+            None => FILES.referred(view, file)?.blob(file),
         };
         last = Some(blob);
         let mut counted = Vec::new();
@@ -55,11 +50,11 @@ pub fn known_chunks(
             counted.extend(generations.counts(view, holder)?.then_some(holder));
         }
         for slot in group.known().slots() {
-            let placement = group.placement_of(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
+            let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((file, index)))?;
             page.chunks.push(KnownChunk {
                 chunk: ChunkId { blob, index: index.chunk(slot) },
                 epoch: placement.epoch,
-                checksum: group.checksum(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?,
+                checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((file, index)))?,
                 holders: counted.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
             });
         }

@@ -1,9 +1,10 @@
 //! Counts the live copies of chunks, and finds the names of the files that lack some.
 
 use super::error::{MetadataError, StateError};
-use super::record::{AppendedContent, FileRecord, FileState, RemovedFile, read, read_referred};
+use super::record::{AppendedContent, FileState, RemovedFile};
+use super::tables::FILES;
 use super::view::StateReader;
-use super::{extent, group_facts, key, scan_groups, tree};
+use super::{extent, group_facts, scan_groups, tree};
 use crate::id::{FileId, NodeId};
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use crate::location::{Domains, can_improve};
@@ -83,7 +84,7 @@ fn at_risk(view: &dyn StateReader, group: &GroupFacts, totals: ChunkTotals) -> R
         let named = names(view, group.file, 0)?.into_iter();
         return Ok(named.map(|(name, copies)| file(name, FileKind::Named, copies)).collect());
     }
-    Ok(match read_referred::<FileRecord>(view, &key::file(group.file))?.state {
+    Ok(match FILES.referred(view, group.file)?.state {
         FileState::Open(open) => vec![file(open.name, FileKind::Upload, group.replication)],
         FileState::Removed(RemovedFile { name, .. }) | FileState::Appended(AppendedContent { name, .. }) => {
             vec![file(name, FileKind::Removed, group.replication)]
@@ -97,7 +98,7 @@ fn at_risk(view: &dyn StateReader, group: &GroupFacts, totals: ChunkTotals) -> R
 pub fn names(view: &dyn StateReader, content: FileId, copies_min: u8) -> Result<Vec<(FileName, u8)>, StateError> {
     let (mut names, mut next, mut before) = (Vec::new(), Some(content), FileId(u64::MAX));
     while let Some(file) = next.filter(|_| names.len() < NAMES_PER_CONTENT_MAX) {
-        if let Some(record) = read::<FileRecord>(view, &key::file(file))?
+        if let Some(record) = FILES.get(view, file)?
             && let Some(committed) = record.committed().filter(|_| record.asked_replication >= copies_min)
         {
             names.push((tree::name(view, committed.directory, &committed.component)?, record.asked_replication));

@@ -2,8 +2,8 @@
 //! while they have entries.
 
 use super::error::MetadataError;
-use super::key;
-use super::record::{DirectoryRecord, read_referred};
+use super::record::DirectoryRecord;
+use super::tables::DIRECTORIES;
 use super::transaction::Transaction;
 use super::tree::{self, NameLookup};
 use crate::refusal::Refusal;
@@ -16,11 +16,14 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<(), Met
         NameLookup::Free => tree::create_directory(tx, &request.name, request.attributes),
         NameLookup::Directory { .. } if request.is_exclusive => Err(Refusal::NameExists.into()),
         NameLookup::Directory { directory, .. } => {
-            let own = key::directory(directory);
-            let record: DirectoryRecord = read_referred(&tx.state, &own)?;
+            let record = DIRECTORIES.referred(&tx.state, directory)?;
             if record.kept.is_none() || request.attributes.mode.is_some() {
                 let owner = request.attributes.owner.or(record.kept.and_then(|kept| kept.owner));
-                tx.put(own, &DirectoryRecord { kept: Some(FileAttributes { owner, ..request.attributes }), ..record });
+                tx.put(
+                    DIRECTORIES,
+                    directory,
+                    &DirectoryRecord { kept: Some(FileAttributes { owner, ..request.attributes }), ..record },
+                );
             }
             Ok(())
         }
@@ -34,13 +37,12 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(),
     let NameLookup::Directory { parent, directory } = tree::look(&tx.state, &request.name)? else {
         return Err(Refusal::NotFound.into());
     };
-    let own = key::directory(directory);
-    let record: DirectoryRecord = read_referred(&tx.state, &own)?;
+    let record = DIRECTORIES.referred(&tx.state, directory)?;
     if record.entries == 0 {
-        tx.delete(own);
+        tx.delete(DIRECTORIES, directory);
         tree::unlink_directory(tx, parent, request.name.base())
     } else if request.when_empty {
-        tx.put(own, &DirectoryRecord { kept: None, ..record });
+        tx.put(DIRECTORIES, directory, &DirectoryRecord { kept: None, ..record });
         Ok(())
     } else {
         Err(Refusal::DirectoryNotEmpty.into())

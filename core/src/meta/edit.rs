@@ -1,11 +1,12 @@
 //! Commits edits: uploads whose bytes go into ranges of a file.
 
 use super::error::MetadataError;
-use super::record::{ExtentRecord, FileRecord, NameClaim, RemovedFile};
+use super::record::{ExtentRecord, NameClaim, RemovedFile};
 use super::removal::{self, RemovalGrace};
+use super::tables::FILES;
 use super::transaction::Transaction;
 use super::upload::CompleteUpload;
-use super::{extent, key, layout, replication, tree, version};
+use super::{extent, layout, replication, tree, version};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Edit, EditTarget, EditedRange, FileInfo, RemovalReason, Replace, Revision};
@@ -90,7 +91,7 @@ fn draft(
 
 /// Returns the metadata of a revision. Fails unless it is the current one of a file with a name.
 fn current(tx: &Transaction<'_>, revision: Revision) -> Result<FileInfo, MetadataError> {
-    let record: FileRecord = tx.get(&key::file(revision.file))?.ok_or(Refusal::Replaced)?;
+    let record = tx.get(FILES, revision.file)?.ok_or(Refusal::Replaced)?;
     let committed = record.committed().ok_or(Refusal::Replaced)?;
     let name = tree::name(&tx.state, committed.directory, &committed.component)?;
     let info = record.info(revision.file, name, committed.size);
@@ -125,7 +126,7 @@ fn all_extents(
 ) -> Result<Vec<ExtentRecord>, MetadataError> {
     let mut extents = Vec::new();
     if let Some(base) = edit.base {
-        let record: FileRecord = tx.get(&key::file(base.file))?.ok_or(Refusal::NotFound)?;
+        let record = tx.get(FILES, base.file)?.ok_or(Refusal::NotFound)?;
         RemovalGrace::read(&tx.state, tx.counters.time)?.readable_size(&record).ok_or(Refusal::NotFound)?;
         let known = extent::extents(&tx.state, base.file, &record, Some(base.extents))?;
         extents.extend(layout::cut(&known, 0..edit.size, 0));

@@ -26,10 +26,12 @@ pub enum StateError {
 
 /// Error: a record of the metadata state cannot be decoded, or contradicts its key or other records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the {kind} record at key {key:02x?} of the metadata state is damaged or was written by a newer build")]
+#[error(
+    "the record at key {key:02x?} in the table {table} of the metadata state is damaged or was written by a newer build"
+)]
 pub struct DamagedRecord {
-    /// The kind of record that belongs to the key.
-    pub kind: &'static str,
+    /// The name of the table.
+    pub table: &'static str,
     /// The key of the damaged record.
     pub key: Vec<u8>,
 }

@@ -9,15 +9,14 @@
 //! and repaired after its own file was deleted.
 
 use super::error::{MetadataError, StateError};
-use super::record::{
-    AppendedContent, CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, RevisionRecord, damaged, read,
-    read_named, read_referred,
-};
+use super::record::{AppendedContent, CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, RevisionRecord};
 use super::removal::{self, RemovalGrace};
+use super::tables::{EXTENTS, FILES, USES};
 use super::transaction::Transaction;
+use super::tree::read_named;
 use super::upload::CompleteUpload;
 use super::view::StateReader;
-use super::{key, layout, tree, upload, version};
+use super::{layout, tree, upload, version};
 use crate::id::{FileId, UploadNonce};
 use crate::limit::EXTENTS_MAX;
 use crate::refusal::Refusal;
@@ -26,8 +25,8 @@ use crate::wire::metadata::{
     CopyFile, Extent, ExtentList, FileAttributes, FileInfo, FileTarget, Lineage, ListExtents, RemovalReason, Replace,
     Splice,
 };
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 /// Number of uses that are read at a time.
 const USES_PAGE: usize = 64;
@@ -47,20 +46,19 @@ pub(super) fn extents(
     if count == 0 {
         return Ok(ExtentRecord::whole(file, 0, record.uploaded_bytes().unwrap_or(0)).into_iter().collect());
     }
-    let (first, end) = (key::extent(file, 0), key::extent(file, count));
-    let pairs = view.scan(Bound::Included(&first), Bound::Excluded(&end), count as usize)?;
-    if pairs.len() < count as usize {
-        return Err(damaged::<ExtentRecord>(&first).into());
+    let rows = EXTENTS.range((file, 0)..(file, count)).rows(view, count as usize)?;
+    if rows.len() < count as usize {
+        return Err(EXTENTS.damaged((file, 0)).into());
     }
-    pairs.iter().map(|(key, value)| Ok(super::record::Record::from_bytes(key, value)?)).collect()
+    Ok(rows.into_iter().map(|(_, extent)| extent).collect())
 }
 
 /// Writes extents after the `count` that a file version has. Returns their new number.
 fn put(tx: &mut Transaction<'_>, file: FileId, count: u32, extents: &[ExtentRecord]) -> Result<u32, Refusal> {
     let total = u32::try_from(count as usize + extents.len()).ok().filter(|total| *total <= EXTENTS_MAX);
     let total = total.ok_or(Refusal::TooManyExtents)?;
-    (count..).zip(extents).for_each(|(number, extent)| tx.put(key::extent(file, number), extent));
-    others(file, extents).into_iter().for_each(|used| tx.put(key::used_by(used, file), &()));
+    (count..).zip(extents).for_each(|(number, extent)| tx.put(EXTENTS, (file, number), extent));
+    others(file, extents).into_iter().for_each(|used| tx.put(USES, (used, Reverse(file)), &()));
     Ok(total)
 }
 
@@ -84,7 +82,7 @@ pub(super) fn write(
     let count = put(tx, file, 0, if extents.is_empty() { hole.as_slice() } else { extents })?;
     let mut stored = uploaded;
     for used in others(file, extents) {
-        stored += read_referred::<FileRecord>(&tx.state, &key::file(used))?.uploaded_bytes().unwrap_or(0);
+        stored += FILES.referred(&tx.state, used)?.uploaded_bytes().unwrap_or(0);
     }
     let first = RevisionRecord { size, extents: count, last_edit: record.lineage.last_edit };
     Ok(FileRecord { content: FileContent::Extents { count, uploaded, stored, first }, ..record })
@@ -134,17 +132,14 @@ pub(super) fn add(
     let CompleteUpload { file, record, name, nonce, .. } = upload;
     let info = grown.info(target, name.clone(), size);
     let appended = AppendedContent { to: target, name, result: grown.revision(size), size: upload.size, nonce };
-    tx.put(key::file(file), &FileRecord { state: FileState::Appended(appended), ..record });
-    tx.put(
-        key::file(target),
-        &FileRecord { state: FileState::Committed(CommittedFile { size, ..committed }), ..grown },
-    );
+    tx.put(FILES, file, &FileRecord { state: FileState::Appended(appended), ..record });
+    tx.put(FILES, target, &FileRecord { state: FileState::Committed(CommittedFile { size, ..committed }), ..grown });
     Ok(info)
 }
 
 /// Returns the result of an append or an edit in place that was committed before, for a repeated request.
 pub fn appended(view: &dyn StateReader, appended: &AppendedContent) -> Result<FileInfo, MetadataError> {
-    let grown: FileRecord = read(view, &key::file(appended.to))?.ok_or(Refusal::OutcomeUnknown)?;
+    let grown = FILES.get(view, appended.to)?.ok_or(Refusal::OutcomeUnknown)?;
     Ok(grown.info_at(appended.to, appended.name.clone(), appended.result))
 }
 
@@ -168,7 +163,7 @@ pub fn copy(tx: &mut Transaction<'_>, request: &CopyFile) -> Result<FileInfo, Me
         FileTarget::Name(name) => tree::find(&tx.state, name)?.ok_or(Refusal::NotFound)?,
         FileTarget::Id(file) => *file,
     };
-    let record: FileRecord = tx.get(&key::file(source))?.ok_or(Refusal::NotFound)?;
+    let record = tx.get(FILES, source)?.ok_or(Refusal::NotFound)?;
     let size = RemovalGrace::read(&tx.state, tx.counters.time)?.readable_size(&record).ok_or(Refusal::NotFound)?;
     if !matches!(request.replace, Replace::Never | Replace::Any) {
         return Err(Refusal::Malformed.into());
@@ -180,7 +175,7 @@ pub fn copy(tx: &mut Transaction<'_>, request: &CopyFile) -> Result<FileInfo, Me
     let file = tx.draw_file();
     let copied = write(tx, (file, FileRecord { random: 0, lineage: Lineage::default(), ..record }), (0, size), &known)?;
     let replaced = replaced.map(|replaced| (replaced, RemovalReason::Replaced));
-    upload::publish(tx, (file, copied), request.to.clone(), (size, UploadNonce(request.request.0)), replaced)
+    upload::publish(tx, (file, copied), request.to.clone(), (size, UploadNonce(0)), replaced)
 }
 
 /// Returns the status of the content of a file version that has no name: that of the files with extents of it.
@@ -190,7 +185,7 @@ pub fn status_by_use(view: &dyn StateReader, content: FileId, grace: &RemovalGra
     loop {
         let page = users(view, content, next, USES_PAGE)?;
         for user in &page {
-            let record: FileRecord = read_referred(view, &key::file(*user))?;
+            let record = FILES.referred(view, *user)?;
             if record.committed().is_some() {
                 return Ok(FileStatus::Visible);
             }
@@ -209,8 +204,8 @@ pub fn status_by_use(view: &dyn StateReader, content: FileId, grace: &RemovalGra
 /// used.
 pub fn remove(tx: &mut Transaction<'_>, file: FileId, record: &FileRecord) -> Result<BTreeSet<FileId>, MetadataError> {
     let used = others(file, &extents(&tx.state, file, record, None)?);
-    (0..record.revision(0).extents).for_each(|number| tx.delete(key::extent(file, number)));
-    used.iter().for_each(|content| tx.delete(key::used_by(*content, file)));
+    (0..record.revision(0).extents).for_each(|number| tx.delete(EXTENTS, (file, number)));
+    used.iter().for_each(|content| tx.delete(USES, (*content, Reverse(file))));
     Ok(used)
 }
 
@@ -221,10 +216,8 @@ pub fn is_used(view: &dyn StateReader, content: FileId) -> Result<bool, StateErr
 
 /// Returns the files that have extents of this content, the newest first, beginning with `first`.
 pub fn users(view: &dyn StateReader, content: FileId, first: FileId, limit: usize) -> Result<Vec<FileId>, StateError> {
-    let (first, end) = (key::used_by(content, first), key::used_by(content, FileId(0)));
-    let pairs = view.scan(Bound::Included(&first), Bound::Included(&end), limit)?;
-    let user = |(own, _): &(Vec<u8>, Vec<u8>)| Some(key::parse_used_by(own)?.1);
-    pairs.iter().map(|pair| user(pair).ok_or_else(|| damaged::<()>(&pair.0).into())).collect()
+    let uses = USES.range((content, Reverse(first))..=(content, Reverse(FileId(0)))).keys(view, limit)?;
+    Ok(uses.into_iter().map(|(_, Reverse(user))| user).collect())
 }
 
 /// Returns the extents of a file that can be read.
@@ -232,15 +225,14 @@ pub fn users(view: &dyn StateReader, content: FileId, first: FileId, limit: usiz
 /// # Errors
 /// [`Refusal::NotFound`] if there is no such file.
 pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<ExtentList, MetadataError> {
-    let record: FileRecord = read(view, &key::file(request.file))?.ok_or(Refusal::NotFound)?;
+    let record = FILES.get(view, request.file)?.ok_or(Refusal::NotFound)?;
     removal::readable_size(view, &record)?.ok_or(Refusal::NotFound)?;
     let mut list = Vec::new();
     for ExtentRecord { span, content, from } in layout::visible(&extents(view, request.file, &record, request.extents)?)
     {
         let Some(content) = content else { continue };
-        let own = key::file(content);
-        let uploaded: FileRecord = read_referred(view, &own)?;
-        let content_size = uploaded.uploaded_bytes().ok_or_else(|| damaged::<FileRecord>(&own))?;
+        let uploaded = FILES.referred(view, content)?;
+        let content_size = uploaded.uploaded_bytes().ok_or_else(|| FILES.damaged(content))?;
         list.push(Extent {
             offset: span.offset,
             content,

@@ -8,7 +8,7 @@
 //! The record of a damaged or missing copy is removed, unless it is the last one. That copy becomes *bad*: it does not count,
 //! but readers still try it. It counts again when its node reads it back, and is forgotten when another copy counts.
 
-use super::record::Record;
+use super::table::Record;
 use crate::checksum::Digest;
 use crate::id::{Epoch, Incarnation, NodeId};
 use crate::mask::ChunkMask;
@@ -298,7 +298,7 @@ impl Placement {
 }
 
 impl Record for GroupRecord {
-    const KIND: &'static str = "group";
+    const VERSION: u8 = 1;
 
     fn is_sound(&self) -> bool {
         let known = self.known();

@@ -4,11 +4,12 @@ use super::copy_limit::CopyLimit;
 use super::error::StateError;
 use super::extent;
 use super::generation::StoreGenerations;
-use super::group::{GroupRecord, NodeCopies};
-use super::record::{FileRecord, FileState, damaged, read};
+use super::group::NodeCopies;
+use super::record::{FileRecord, FileState};
 use super::removal::RemovalGrace;
+use super::tables::{FILES, GROUPS};
+use super::time;
 use super::view::StateReader;
-use super::{key, time};
 use crate::id::{ChunkId, ChunkIndex, FileId, GroupIndex};
 use crate::limit::COUNTED_GROUPS_MAX;
 use crate::repair::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId};
@@ -21,17 +22,16 @@ pub fn group_facts(view: &dyn StateReader, places: &[GroupId]) -> Result<Vec<Gro
     let mut limit = CopyLimit::read(view)?;
     let (mut facts, mut known) = (Vec::new(), None);
     for (file, index) in places {
-        let own = key::group(*file, *index);
-        let Some(group) = read::<GroupRecord>(view, &own)? else { continue };
-        let Some(record) = read::<FileRecord>(view, &key::file(*file))? else { continue };
+        let Some(group) = GROUPS.get(view, (*file, *index))? else { continue };
+        let Some(record) = FILES.get(view, *file)? else { continue };
         let mut chunks = Vec::new();
         for slot in group.known().slots() {
-            let placement = group.placement_of(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
+            let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((*file, *index)))?;
             let chunk = index.chunk(slot);
             chunks.push(ChunkFacts {
                 chunk: ChunkId { blob: record.blob(*file), index: chunk },
                 epoch: placement.epoch,
-                checksum: group.checksum(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?,
+                checksum: group.checksum(slot).ok_or_else(|| GROUPS.damaged((*file, *index)))?,
                 length: record.chunk_length(chunk),
                 copies: copies(view, group.holders(), slot, &mut generations)?,
             });

@@ -8,20 +8,67 @@
 //! - *repair needs* has a key for each group whose own record shows that it needs repair ([`RecordedNeed`]). An upload whose
 //!   chunks are reported with all copies never gets such a key.
 
+use super::all_nodes;
 use super::error::StateError;
 use super::group::GroupRecord;
-use super::record::{FileRecord, NodeRecord, damaged, read};
-use super::view::{Pairs, StateReader};
-use super::{all_nodes, key};
-use crate::id::NodeId;
+use super::record::NodeRecord;
+use super::table::{Key, Record, Table};
+use super::tables::{FILES, GROUPS, PLACED_ON, REPAIR_NEEDS};
+use super::view::{StateOverlay, StateReader};
+use crate::id::{FileId, GroupIndex, NodeId};
 use crate::limit::REPAIR_PAGE_MAX;
 use crate::repair::{GroupId, GroupScan, RecordedNeed, ScanCursor, ScanRange};
-use std::ops::{Bound, Range};
+use std::ops::RangeInclusive;
 
-/// Returns the keys that a group has in both tables. `replication` is the number of copies that each chunk should have.
-pub fn entries((file, index): GroupId, group: &GroupRecord, replication: u8) -> Vec<Vec<u8>> {
-    let placed = group.holders().iter().map(|holder| key::placed_on(holder.node, holder.generation, file, index));
-    placed.chain(need(group, replication).map(|need| key::repair_need(need, file, index))).collect()
+/// The lowest and the highest possible group.
+const FIRST: GroupId = (FileId(0), GroupIndex(0));
+const LAST: GroupId = (FileId(u64::MAX), GroupIndex(u32::MAX));
+
+/// The keys that a group has in both tables.
+pub struct GroupEntries {
+    placed: Vec<(NodeId, u32, GroupId)>,
+    need: Option<(RecordedNeed, GroupId)>,
+}
+
+impl GroupEntries {
+    /// `replication` is the number of copies that each chunk should have. A group without a record has no keys.
+    pub fn of(place: GroupId, group: Option<&GroupRecord>, replication: u8) -> GroupEntries {
+        let holders = group.into_iter().flat_map(GroupRecord::holders);
+        GroupEntries {
+            placed: holders.map(|holder| (holder.node, holder.generation, place)).collect(),
+            need: group.and_then(|group| need(group, replication)).map(|need| (need, place)),
+        }
+    }
+
+    /// Writes only the differences.
+    pub fn replace_by(&self, new: &GroupEntries, state: &mut StateOverlay<'_>) {
+        replace_keys(PLACED_ON, &self.placed, &new.placed, state);
+        replace_keys(REPAIR_NEEDS, self.need.as_slice(), new.need.as_slice(), state);
+    }
+
+    fn are_stored(&self, view: &dyn StateReader) -> Result<bool, StateError> {
+        for key in &self.placed {
+            if PLACED_ON.get(view, *key)?.is_none() {
+                return Ok(false);
+            }
+        }
+        self.need.map_or(Ok(true), |key| Ok(REPAIR_NEEDS.get(view, key)?.is_some()))
+    }
+}
+
+fn replace_keys<K: Key + Copy + PartialEq>(table: Table<K, ()>, old: &[K], new: &[K], state: &mut StateOverlay<'_>) {
+    old.iter().filter(|key| !new.contains(key)).for_each(|key| table.delete(state, *key));
+    new.iter().filter(|key| !old.contains(key)).for_each(|key| table.put(state, *key, &()));
+}
+
+impl Key for RecordedNeed {
+    fn write(&self, key: &mut Vec<u8>) {
+        (*self == RecordedNeed::Checks).write(key);
+    }
+
+    fn read(key: &mut &[u8]) -> Option<RecordedNeed> {
+        Some(if bool::read(key)? { RecordedNeed::Checks } else { RecordedNeed::Copies })
+    }
 }
 
 /// Returns the repair that a group needs according to its record. Nodes that have died, restarted or registered with
@@ -48,46 +95,44 @@ pub fn scan_groups(
     scan: &GroupScan,
     limit: usize,
 ) -> Result<(Vec<GroupId>, Option<ScanCursor>), StateError> {
-    let limit = limit.min(REPAIR_PAGE_MAX);
-    let mut pairs = Pairs::new();
-    for Range { start, end } in key_ranges(view, scan.range)? {
-        let start = match &scan.after {
-            Some(ScanCursor(after)) if *after >= end => continue,
-            Some(ScanCursor(after)) if *after >= start => Bound::Excluded(&after[..]),
-            _ => Bound::Included(&start[..]),
-        };
-        pairs.extend(view.scan(start, Bound::Excluded(&end), limit - pairs.len())?);
-        if pairs.len() == limit {
-            break;
-        }
-    }
-    let next = pairs.last().filter(|_| pairs.len() == limit).map(|(last, _)| ScanCursor(last.clone()));
-    let groups = pairs.iter().map(|(key, _)| Ok(parse(key).ok_or_else(|| damaged::<()>(key))?));
-    Ok((groups.collect::<Result<_, StateError>>()?, next))
-}
-
-/// Returns the ranges of keys to scan, in key order.
-fn key_ranges(view: &dyn StateReader, range: ScanRange) -> Result<Vec<Range<Vec<u8>>>, StateError> {
-    Ok(match range {
-        ScanRange::OnNode(node) => vec![key::placed_on_store(node, 0)..key::placed_on_end(node)],
+    let page = GroupPage { view, after: scan.after.as_ref(), limit: limit.min(REPAIR_PAGE_MAX) };
+    match scan.range {
+        ScanRange::OnNode(node) => page.read(PLACED_ON, [(node, 0, FIRST)..=(node, u32::MAX, LAST)], |key| key.2),
         ScanRange::OnReplacedStores => {
             let replaced =
-                |node: NodeRecord| key::placed_on_store(node.node, 0)..key::placed_on_store(node.node, node.generation);
-            all_nodes(view)?.into_iter().filter(|node| node.generation > 0).map(replaced).collect()
+                |node: NodeRecord| Some((node.node, 0, FIRST)..=(node.node, node.generation.checked_sub(1)?, LAST));
+            page.read(PLACED_ON, all_nodes(view)?.into_iter().filter_map(replaced), |key| key.2)
         }
-        ScanRange::Needing(need) => {
-            let [table, kind] = key::repair_needs(need);
-            vec![vec![table, kind]..vec![table, kind + 1]]
-        }
-        ScanRange::All => vec![vec![key::GROUP]..vec![key::GROUP + 1]],
-    })
+        ScanRange::Needing(need) => page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1),
+        ScanRange::All => page.read(GROUPS, [FIRST..=LAST], |key| key),
+    }
 }
 
-fn parse(own: &[u8]) -> Option<GroupId> {
-    match *own.first()? {
-        key::PLACED_ON => key::parse_placed_on(own).map(|(_, _, file, group)| (file, group)),
-        key::REPAIR_NEED => key::parse_repair_need(own).map(|(_, file, group)| (file, group)),
-        _ => key::parse_group(own),
+/// Where a page of a scan begins, and how long it is.
+struct GroupPage<'s> {
+    view: &'s dyn StateReader,
+    after: Option<&'s ScanCursor>,
+    limit: usize,
+}
+
+impl GroupPage<'_> {
+    /// Reads from ranges that are in key order.
+    fn read<K: Key, V: Record>(
+        self,
+        table: Table<K, V>,
+        ranges: impl IntoIterator<Item = RangeInclusive<K>>,
+        group: fn(K) -> GroupId,
+    ) -> Result<(Vec<GroupId>, Option<ScanCursor>), StateError> {
+        let mut keys = Vec::new();
+        for range in ranges {
+            let range = table.range(range).after(self.after.map(|cursor| &cursor.0[..]));
+            keys.extend(range.keys(self.view, self.limit - keys.len())?);
+            if keys.len() == self.limit {
+                break;
+            }
+        }
+        let next = keys.last().filter(|_| keys.len() == self.limit).map(|last| ScanCursor(table.encode(last)));
+        Ok((keys.into_iter().map(group).collect(), next))
     }
 }
 
@@ -99,25 +144,20 @@ pub fn groups_in_store(
     after: Option<GroupId>,
     limit: usize,
 ) -> Result<Vec<GroupId>, StateError> {
-    let after = after.map(|(file, group)| key::placed_on(node, generation, file, group));
-    let start = key::placed_on_store(node, generation);
-    let start = after.as_deref().map_or(Bound::Included(&start[..]), Bound::Excluded);
-    let end = key::placed_on_store(node, generation.saturating_add(1));
-    let pairs = view.scan(start, Bound::Excluded(&end), limit.min(REPAIR_PAGE_MAX))?;
-    pairs.iter().map(|(key, _)| Ok(parse(key).ok_or_else(|| damaged::<()>(key))?)).collect()
+    let key = |group| (node, generation, group);
+    let keys =
+        PLACED_ON.range(key(FIRST)..=key(LAST)).after_key(after.map(key)).keys(view, limit.min(REPAIR_PAGE_MAX))?;
+    Ok(keys.into_iter().map(|(.., group)| group).collect())
 }
 
 /// Returns those of the groups that lack a key in one of the two tables. A correct state has none.
 pub fn unindexed_groups(view: &dyn StateReader, groups: &[GroupId]) -> Result<Vec<GroupId>, StateError> {
     let mut unindexed = Vec::new();
     for place in groups {
-        let Some(group) = read::<GroupRecord>(view, &key::group(place.0, place.1))? else { continue };
-        let Some(file) = read::<FileRecord>(view, &key::file(place.0))? else { continue };
-        for entry in entries(*place, &group, file.replication) {
-            if view.get(&entry)?.is_none() {
-                unindexed.push(*place);
-                break;
-            }
+        let Some(group) = GROUPS.get(view, *place)? else { continue };
+        let Some(file) = FILES.get(view, place.0)? else { continue };
+        if !GroupEntries::of(*place, Some(&group), file.replication).are_stored(view)? {
+            unindexed.push(*place);
         }
     }
     Ok(unindexed)

@@ -5,10 +5,10 @@
 //! The state then refuses all commands, and its time stands still, so that nothing expires. Only a recovery ends that.
 
 use super::error::{MetadataError, StateError};
-use super::record::{Record, read};
+use super::tables::LEADERSHIPS;
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{ConfirmPosition, counters, key};
+use super::{ConfirmPosition, counters};
 use crate::id::{FileId, NodeName};
 use crate::position::{LeadershipId, LogPosition};
 use serde::{Deserialize, Serialize};
@@ -24,15 +24,11 @@ pub struct HistoryProgress {
     pub discarded_before: FileId,
 }
 
-impl Record for LogPosition {
-    const KIND: &'static str = "leadership";
-}
-
 /// Records that the next log entry was written by `leadership`.
 pub(super) fn enter(tx: &mut Transaction<'_>, leadership: LeadershipId) {
     let last = tx.counters.history.position;
     if last.leadership != leadership {
-        tx.put(key::leadership(last.leadership), &last);
+        tx.put(LEADERSHIPS, last.leadership, &last);
         tx.counters.history.position.leadership = leadership;
     }
 }
@@ -45,7 +41,7 @@ pub fn has_position(view: &dyn StateReader, position: LogPosition) -> Result<boo
     if counters(view)?.history.position.covers(position) {
         return Ok(true);
     }
-    Ok(read::<LogPosition>(view, &key::leadership(position.leadership))?.is_some_and(|last| last.covers(position)))
+    Ok(LEADERSHIPS.get(view, position.leadership)?.is_some_and(|last| last.covers(position)))
 }
 
 /// Returns true if the state has the position of another node. Otherwise, stops the metadata.

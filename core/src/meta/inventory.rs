@@ -14,10 +14,11 @@ use super::error::StateError;
 use super::generation::StoreGenerations;
 use super::group::GroupRecord;
 use super::group_index::groups_in_store;
-use super::record::{ClusterRecord, Counters, FileRecord, FileState, read};
+use super::record::{ClusterRecord, Counters, FileRecord, FileState};
 use super::surplus::{is_complete, is_surplus};
+use super::tables::{CLUSTER, FILES, GROUPS};
 use super::view::StateReader;
-use super::{counters, key, node};
+use super::{counters, node};
 use crate::id::{ChunkId, FileId, GroupIndex, NodeId};
 use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
 use crate::repair::GroupId;
@@ -53,7 +54,7 @@ pub fn check_inventory(
     alive: &BTreeSet<NodeId>,
     request: &CheckInventory,
 ) -> Result<CheckedInventory, StateError> {
-    let cluster = read::<ClusterRecord>(view, &key::CLUSTER)?;
+    let cluster = CLUSTER.get(view, ())?;
     let (counters, generations) = (counters(view)?, StoreGenerations::default());
     let mut search = Search { view, owner, alive, cluster, counters, generations, file: None, group: None };
     let drops = node(view, owner)?.map_or(0, |node| node.drops);
@@ -91,7 +92,7 @@ impl Search<'_> {
             return Ok(Verdict::Unknown);
         }
         if self.file.as_ref().is_none_or(|(file, _)| *file != blob.file) {
-            self.file = Some((blob.file, read(self.view, &key::file(blob.file))?));
+            self.file = Some((blob.file, FILES.get(self.view, blob.file)?));
         }
         let Some((_, Some(record))) = &self.file else {
             let is_skipped = |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&blob.file));
@@ -115,7 +116,7 @@ impl Search<'_> {
         };
         let place = (blob.file, index.group());
         if self.group.as_ref().is_none_or(|(group, _)| *group != place) {
-            self.group = Some((place, read(self.view, &key::group(place.0, place.1))?));
+            self.group = Some((place, GROUPS.get(self.view, place)?));
         }
         let Some((_, Some(group))) = &self.group else {
             return Ok(if is_open { Verdict::Keep } else { Verdict::Garbage });
@@ -172,8 +173,8 @@ impl Search<'_> {
 
     /// Returns the copies in a group that are recorded for the storage node in its current data directory.
     fn recorded(&mut self, (file, index): GroupId) -> Result<Vec<InventoryRecord>, StateError> {
-        let Some(group) = read::<GroupRecord>(self.view, &key::group(file, index))? else { return Ok(Vec::new()) };
-        let Some(record) = read::<FileRecord>(self.view, &key::file(file))? else { return Ok(Vec::new()) };
+        let Some(group) = GROUPS.get(self.view, (file, index))? else { return Ok(Vec::new()) };
+        let Some(record) = FILES.get(self.view, file)? else { return Ok(Vec::new()) };
         let Some(holder) = group.holders().iter().find(|holder| holder.node == self.owner) else {
             return Ok(Vec::new());
         };

@@ -1,6 +1,6 @@
 //! Finds out which bytes a file has, from its extents. Later extents cover earlier ones, and bytes without one are zero.
 
-use super::record::Record;
+use super::table::Record;
 use crate::id::FileId;
 use crate::range::FileSpan;
 use rangemap::RangeMap;
@@ -30,7 +30,7 @@ pub struct RevisionRecord {
 }
 
 impl Record for ExtentRecord {
-    const KIND: &'static str = "extent";
+    const VERSION: u8 = 1;
 
     fn is_sound(&self) -> bool {
         self.span.length > 0 && self.from.max(self.span.offset).checked_add(self.span.length).is_some()

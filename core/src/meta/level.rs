@@ -1,13 +1,11 @@
 //! Lists one level of the directory tree. The files below a listed directory are not read.
 
 use super::error::StateError;
-use super::key;
 use super::listing::{directory_info, info};
-use super::page::{PageBudget, PairScan};
-use super::record::{Record, damaged};
-use super::tree::{NameLookup, directory_at, look};
+use super::page::PageBudget;
+use super::record::EntryTarget;
+use super::tree::{NameLookup, directory_at, entries_from, look};
 use super::view::StateReader;
-use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::name::FileName;
 use crate::wire::metadata::{EntryPage, ListEntry, ListLevel};
@@ -33,15 +31,21 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
     }
     let (path, beginning) = request.prefix.split_at(request.prefix.rfind('/').map_or(0, |slash| slash + 1));
     let Some(directory) = directory_at(view, path)? else { return Ok(page) };
-    let Some(start) = start(directory, path, request) else { return Ok(page) };
+    let Some(start) = start(path, request) else { return Ok(page) };
     let mut room = PageBudget::new(request.limit);
-    let mut entries = PairScan::new(start, &key::entries_end(directory));
-    while let Some((own, value)) = entries.next(view)? {
-        let component = key::parse_entry(&own).ok_or_else(|| damaged::<FileId>(&own))?;
+    let mut entries = entries_from(directory, start);
+    while let Some(((_, component), target)) = entries.next(view)? {
         if !component.starts_with(beginning) {
             break;
         }
-        let entry = entry(view, path, component, &own, &value)?;
+        let entry = match target {
+            EntryTarget::File(file) => ListEntry::File(info(view, format!("{path}{component}"), file)?),
+            EntryTarget::Directory(found) => ListEntry::Directory(directory_info(
+                view,
+                &format!("{path}{}", component.trim_end_matches('/')),
+                found,
+            )?),
+        };
         if !room.take(entry.bytes()) {
             page.more = true;
             break;
@@ -51,26 +55,11 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
     Ok(page)
 }
 
-/// Returns the key in `directory` at which the page starts, or `None` if `request.after` comes after all names in this
+/// Returns the name at which the page starts, or `None` if `request.after` comes after all names in this
 /// directory.
-fn start(directory: DirectoryId, path: &str, request: &ListLevel) -> Option<Bound<Vec<u8>>> {
+fn start(path: &str, request: &ListLevel) -> Option<Bound<String>> {
     match request.after.as_ref().filter(|after| **after >= request.prefix) {
-        Some(after) => Some(Bound::Excluded(key::file_entry(directory, after.strip_prefix(path)?))),
-        None => Some(Bound::Included(key::file_entry(directory, &request.prefix[path.len()..]))),
+        Some(after) => Some(Bound::Excluded(after.strip_prefix(path)?.to_owned())),
+        None => Some(Bound::Included(request.prefix[path.len()..].to_owned())),
     }
-}
-
-fn entry(
-    view: &dyn StateReader,
-    path: &str,
-    component: &str,
-    own: &[u8],
-    value: &[u8],
-) -> Result<ListEntry, StateError> {
-    let Some(directory) = component.strip_suffix('/') else {
-        let file = FileId::from_bytes(own, value)?;
-        return Ok(ListEntry::File(info(view, format!("{path}{component}"), file)?));
-    };
-    let found = DirectoryId::from_bytes(own, value)?;
-    Ok(ListEntry::Directory(directory_info(view, &format!("{path}{directory}"), found)?))
 }

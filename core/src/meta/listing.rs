@@ -4,10 +4,12 @@
 //! Later it continues after this directory with a new batch.
 
 use super::error::StateError;
-use super::key;
-use super::page::{PageBudget, PairScan};
-use super::record::{DirectoryRecord, FileRecord, Record, damaged, read_named, read_referred};
-use super::tree::{directory_at, directory_in};
+use super::page::PageBudget;
+use super::record::EntryTarget;
+use super::table::RowScan;
+use super::tables::{DIRECTORIES, ENTRIES, FILES};
+use super::tree::read_named;
+use super::tree::{directory_at, directory_in, entries_from};
 use super::view::StateReader;
 use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
@@ -47,16 +49,15 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
 
 /// Returns the number of entries and the attributes of the directory `directory`, which has this path.
 pub fn directory_info(view: &dyn StateReader, path: &str, directory: DirectoryId) -> Result<DirectoryInfo, StateError> {
-    let own = key::directory(directory);
-    let record: DirectoryRecord = read_referred(view, &own)?;
-    let name = FileName::new(path).map_err(|_| damaged::<DirectoryRecord>(&own))?;
+    let record = DIRECTORIES.referred(view, directory)?;
+    let name = FileName::new(path).map_err(|_| DIRECTORIES.damaged(directory))?;
     Ok(DirectoryInfo { name, entries: record.entries, attributes: record.kept, extended: record.extended })
 }
 
 /// Returns the metadata of the committed file `file`, which has this name.
 pub fn info(view: &dyn StateReader, name: String, file: FileId) -> Result<FileInfo, StateError> {
     let (record, committed) = read_named(view, file)?;
-    let name = FileName::new(name).map_err(|_| damaged::<FileRecord>(&key::file(file)))?;
+    let name = FileName::new(name).map_err(|_| FILES.damaged(file))?;
     Ok(record.info(file, name, committed.size))
 }
 
@@ -72,7 +73,7 @@ struct TreeWalk<'v, 'p> {
 
 /// A directory that the walk has entered and not left yet.
 struct OpenDirectory {
-    entries: PairScan,
+    entries: RowScan<(DirectoryId, String), EntryTarget>,
     path_bytes: usize,
 }
 
@@ -87,18 +88,18 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         // of them after the entered subdirectory.
         while let Some((component, below)) = rest.split_once('/') {
             let Some(inner) = directory_in(view, directory, component)? else { break };
-            walk.enter(directory, Bound::Excluded(key::directory_entry(directory, component)));
+            walk.enter(directory, Bound::Excluded(format!("{component}/")));
             walk.path.push_str(component);
             walk.path.push('/');
             (directory, rest) = (inner, below);
         }
-        let place = key::file_entry(directory, rest);
+        let place = rest.to_owned();
         walk.enter(directory, if after.is_some() { Bound::Excluded(place) } else { Bound::Included(place) });
         Ok(walk)
     }
 
-    fn enter(&mut self, directory: DirectoryId, rest: Bound<Vec<u8>>) {
-        let entries = PairScan::new(rest, &key::entries_end(directory));
+    fn enter(&mut self, directory: DirectoryId, rest: Bound<String>) {
+        let entries = entries_from(directory, rest);
         self.frames.push(OpenDirectory { entries, path_bytes: self.path.len() });
     }
 
@@ -108,26 +109,24 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
     fn next(&mut self) -> Result<Option<ListEntry>, StateError> {
         while let Some(frame) = self.frames.last_mut() {
             self.path.truncate(frame.path_bytes);
-            let Some((entry, value)) = frame.entries.next(self.view)? else {
+            let Some(((parent, component), target)) = frame.entries.next(self.view)? else {
                 self.frames.pop();
                 continue;
             };
-            let component = key::parse_entry(&entry).ok_or_else(|| damaged::<FileId>(&entry))?;
-            self.path.push_str(component);
+            self.path.push_str(&component);
             if self.path.len() > NAME_BYTES_MAX + 1 {
                 // Two directories contain each other. Without this check the walk would not end.
-                return Err(damaged::<DirectoryId>(&entry).into());
+                return Err(ENTRIES.damaged((parent, component)).into());
             }
-            if !component.ends_with('/') {
-                let file = FileId::from_bytes(&entry, &value)?;
-                return Ok(Some(ListEntry::File(info(self.view, self.path.clone(), file)?)));
-            }
+            let inner = match target {
+                EntryTarget::File(file) => return Ok(Some(ListEntry::File(info(self.view, self.path.clone(), file)?))),
+                EntryTarget::Directory(inner) => inner,
+            };
             if !self.path.starts_with(self.prefix) {
                 return Ok(None);
             }
-            let inner = DirectoryId::from_bytes(&entry, &value)?;
-            frame.entries.leave_behind(entry);
-            self.enter(inner, Bound::Included(key::file_entry(inner, "")));
+            frame.entries.drop_batch();
+            self.enter(inner, Bound::Included(String::new()));
             let found = directory_info(self.view, self.path.trim_end_matches('/'), inner)?;
             if found.attributes.is_some() {
                 return Ok(Some(ListEntry::Directory(found)));

@@ -2,8 +2,9 @@
 
 use super::error::MetadataError;
 use super::record::{ClusterRecord, NodeRecord};
+use super::tables::{CLUSTER, NODES, TOKEN_SECRET};
 use super::transaction::Transaction;
-use super::{Initialise, RegisterNode, all_nodes, key, quorum};
+use super::{Initialise, RegisterNode, all_nodes, quorum};
 use crate::id::Incarnation;
 use crate::limit::REPLICATION_MAX;
 use crate::location::{Domains, Location};
@@ -16,13 +17,13 @@ use std::collections::BTreeSet;
 /// Creates the cluster. Repeating the command changes nothing.
 pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
     let Initialise { cluster, settings, secret } = command.clone();
-    if let Some(record) = tx.get::<ClusterRecord>(&key::CLUSTER)? {
+    if let Some(record) = tx.get(CLUSTER, ())? {
         return if record.cluster.id == cluster { Ok(()) } else { Err(Refusal::WrongCluster.into()) };
     }
     settings.check().map_err(Refusal::from)?;
     let record = ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings };
-    tx.put(key::CLUSTER.to_vec(), &record);
-    tx.put(key::TOKEN_SECRET.to_vec(), &secret);
+    tx.put(CLUSTER, (), &record);
+    tx.put(TOKEN_SECRET, (), &secret);
     Ok(())
 }
 
@@ -39,7 +40,7 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
         return Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into());
     }
     tx.counters.losses += u64::from(settings.write_domains_max > cluster.settings.write_domains_max);
-    tx.put(key::CLUSTER.to_vec(), &ClusterRecord { settings: settings.clone(), ..cluster });
+    tx.put(CLUSTER, (), &ClusterRecord { settings: settings.clone(), ..cluster });
     Ok(settings)
 }
 
@@ -73,7 +74,7 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     tx.counters.storage_nodes += u64::from(is_new);
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
-    tx.put(key::node(node), &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
+    tx.put(NODES, node, &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
     if is_new || has_moved {
         count_domains(tx)?;
     }
@@ -123,6 +124,6 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         }
         _ => {}
     }
-    tx.put(key::node(node), &NodeRecord { mode, ..record });
+    tx.put(NODES, node, &NodeRecord { mode, ..record });
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
 }

@@ -4,12 +4,13 @@
 //! the node that has it signs it ([`CopyProof`]). The leader checks the proofs before it writes a report to the log. The log
 //! does not contain them: a recovery of the metadata replays it with another secret.
 
+use super::StorageNodes;
 use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
 use super::group::{GroupRecord, PlacedNode};
-use super::record::{FileRecord, FileState, read};
+use super::record::FileState;
+use super::tables::{FILES, GROUPS};
 use super::view::StateReader;
-use super::{StorageNodes, key};
 use crate::checksum::Digest;
 use crate::id::{ChunkId, Epoch, FileId, NodeId};
 use crate::refusal::Refusal;
@@ -29,11 +30,11 @@ pub fn check_reports(
     mut reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
     // Only a commit gets here without a record. An earlier try of it may have succeeded long ago.
-    let record = read::<FileRecord>(view, &key::file(file))?.ok_or(Refusal::OutcomeUnknown)?;
+    let record = FILES.get(view, file)?.ok_or(Refusal::OutcomeUnknown)?;
     let open = Some(record).filter(|record| matches!(record.state, FileState::Open(_)));
     for report in &mut reports {
         if let Some(record) = &open {
-            let group = read::<GroupRecord>(view, &key::group(file, report.group))?.ok_or(Refusal::BadReport)?;
+            let group = GROUPS.get(view, (file, report.group))?.ok_or(Refusal::BadReport)?;
             let stale = Refusal::StaleEpoch { current: group.current().epoch };
             let placement = group.placements().iter().find(|placement| placement.epoch == report.epoch).ok_or(stale)?;
             for chunk in &report.chunks {
@@ -61,7 +62,7 @@ pub fn unrecorded_chunks(
     let mut unrecorded = Vec::new();
     for (report, proofs) in reports {
         let ChunkId { blob, index } = report.chunk;
-        let group = read::<GroupRecord>(view, &key::group(blob.file, index.group()))?;
+        let group = GROUPS.get(view, (blob.file, index.group()))?;
         if group.is_some_and(|group| group.current().epoch == report.epoch && !group.known().has(index.slot())) {
             unrecorded.push((report, proofs));
         }
@@ -81,7 +82,7 @@ pub fn confirmed_copies(
     let mut confirmed = Vec::new();
     for (report, proofs) in reports {
         let LateReport { chunk, epoch, checksum, .. } = report;
-        let group = read::<GroupRecord>(view, &key::group(chunk.blob.file, chunk.index.group()))?;
+        let group = GROUPS.get(view, (chunk.blob.file, chunk.index.group()))?;
         let placement = group.iter().flat_map(GroupRecord::placements).find(|placement| placement.epoch == epoch);
         let placed = placement.and_then(|placement| placement.select(report.holders.iter().copied()));
         if let Some(placed) = placed
@@ -126,7 +127,7 @@ pub fn confirmed_receipts(
 /// Returns true if a copy of the storage node is recorded that the node has not read back since its start.
 fn may_be_missing(view: &dyn StateReader, reporter: NodeId, receipt: &Receipt) -> Result<bool, StateError> {
     let (file, index, slot) = (receipt.chunk.blob.file, receipt.chunk.index.group(), receipt.chunk.index.slot());
-    let Some(group) = read::<GroupRecord>(view, &key::group(file, index))? else { return Ok(false) };
+    let Some(group) = GROUPS.get(view, (file, index))? else { return Ok(false) };
     let is_written = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
     let copy = group.holders().iter().find(|holder| holder.node == reporter && holder.held.has(slot));
     let Some(copy) = copy.filter(|_| is_written) else { return Ok(false) };

@@ -2,13 +2,11 @@
 
 use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
-use super::group::GroupRecord;
-use super::record::{
-    ClusterRecord, Counters, FileRecord, FileState, NodeRecord, Record, damaged, group_count, read, read_referred,
-};
+use super::record::{ClusterRecord, Counters, FileState, NodeRecord, group_count};
+use super::tables::{CLUSTER, COUNTERS, FILES, GROUPS, NODES, TOKEN_SECRET, USES};
 use super::transaction::Transaction;
-use super::view::{StateReader, scan_table};
-use super::{Allocation, CreatedUpload, key, removal, report, tree, upload, version};
+use super::view::StateReader;
+use super::{Allocation, CreatedUpload, removal, report, tree, upload, version};
 use crate::id::{BlobId, ClusterIdentity, GroupIndex, NodeId};
 use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX, STATE_TIME_BEHIND_MAX_MS};
 use crate::quorum::WriteQuorum;
@@ -19,6 +17,7 @@ use crate::token::TokenSecret;
 use crate::wire::metadata::{
     AllocateGroup, ChunkLocation, CreateFile, FileInfo, FileTarget, GroupHolder, GroupLocations, LocateGroups,
 };
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// Whether the leader has to choose storage nodes for a request.
@@ -44,7 +43,7 @@ pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, Met
         FileTarget::Name(name) => (tree::find(view, name)?.ok_or(Refusal::NotFound)?, Some(name.clone())),
         FileTarget::Id(file) => (*file, None),
     };
-    let record: FileRecord = read(view, &key::file(file))?.ok_or(Refusal::NotFound)?;
+    let record = FILES.get(view, file)?.ok_or(Refusal::NotFound)?;
     let size = removal::readable_size(view, &record)?.ok_or(Refusal::NotFound)?;
     let name = match (name, &record.state) {
         (Some(name), _) => name,
@@ -62,11 +61,11 @@ pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, Met
 /// # Errors
 /// [`Refusal::NotFound`] if there is no such file.
 pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
-    let mut record: FileRecord = read(view, &key::file(request.file))?.ok_or(Refusal::NotFound)?;
+    let mut record = FILES.get(view, request.file)?.ok_or(Refusal::NotFound)?;
     removal::readable_size(view, &record)?.ok_or(Refusal::NotFound)?;
     if request.content != request.file {
-        read::<()>(view, &key::used_by(request.content, request.file))?.ok_or(Refusal::NotFound)?;
-        record = read_referred(view, &key::file(request.content))?;
+        USES.get(view, (request.content, Reverse(request.file)))?.ok_or(Refusal::NotFound)?;
+        record = FILES.referred(view, request.content)?;
     }
     let size = record.uploaded_bytes().ok_or(Refusal::NotFound)?;
     let groups = group_count(record.chunk_size.chunk_count(size));
@@ -74,7 +73,7 @@ pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<Grou
     let mut page = Vec::new();
     let limit = (request.limit as usize).min(LOCATE_PAGE_MAX);
     for index in (u64::from(request.first.0)..groups).take(limit) {
-        let group = GroupIndex(u32::try_from(index).map_err(|_| damaged::<FileRecord>(&key::file(request.content)))?);
+        let group = GroupIndex(u32::try_from(index).map_err(|_| FILES.damaged(request.content))?);
         page.push(locations(view, record.blob(request.content), group, &mut generations)?);
     }
     Ok(page)
@@ -86,12 +85,11 @@ fn locations(
     index: GroupIndex,
     generations: &mut StoreGenerations,
 ) -> Result<GroupLocations, StateError> {
-    let own = key::group(blob.file, index);
-    let group: GroupRecord = read(view, &own)?.ok_or_else(|| damaged::<GroupRecord>(&own))?;
+    let group = GROUPS.get(view, (blob.file, index))?.ok_or_else(|| GROUPS.damaged((blob.file, index)))?;
     let mut chunks = Vec::new();
     for slot in 0..CHUNKS_PER_GROUP.min(group.known().count()) {
-        let placement = group.placement_of(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
-        let checksum = group.checksum(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
+        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.file, index)))?;
+        let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((blob.file, index)))?;
         chunks.push(ChunkLocation { epoch: placement.epoch, checksum });
     }
     let mut holders = Vec::new();
@@ -161,13 +159,12 @@ pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, St
 
 /// Returns the record of a storage node, or `None` if the node has never registered.
 pub fn node(view: &dyn StateReader, node: NodeId) -> Result<Option<NodeRecord>, StateError> {
-    read(view, &key::node(node))
+    NODES.get(view, node)
 }
 
 /// Returns the records of all storage nodes, ordered by id.
 pub fn all_nodes(view: &dyn StateReader) -> Result<Vec<NodeRecord>, StateError> {
-    let pairs = scan_table(view, key::NODE, None, usize::MAX)?;
-    pairs.iter().map(|(key, value)| Ok(NodeRecord::from_bytes(key, value)?)).collect()
+    Ok(NODES.range(..).rows(view, usize::MAX)?.into_iter().map(|(_, node)| node).collect())
 }
 
 /// Returns the cluster time of the state, which is the highest time of all applied log entries.
@@ -177,12 +174,12 @@ pub fn time(view: &dyn StateReader) -> Result<ClusterTime, StateError> {
 
 /// Returns the identity and the settings of the cluster, or `None` if the cluster is not initialised.
 pub fn cluster(view: &dyn StateReader) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
-    Ok(read(view, &key::CLUSTER)?.map(|record: ClusterRecord| (record.cluster, record.settings)))
+    Ok(CLUSTER.get(view, ())?.map(|record: ClusterRecord| (record.cluster, record.settings)))
 }
 
 /// Returns the secret from which the keys of storage nodes are derived, or `None` if the cluster is not initialised.
 pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, StateError> {
-    read(view, &key::TOKEN_SECRET)
+    TOKEN_SECRET.get(view, ())
 }
 
 /// Returns true if the leader has to write [`Tick`](super::Tick) commands while there are no other log entries.
@@ -192,10 +189,10 @@ pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, State
 pub fn needs_ticks(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
     let counters = counters(view)?;
     let is_behind = now.since(counters.time) >= Duration::from_millis(STATE_TIME_BEHIND_MAX_MS);
-    Ok(is_behind || counters.requests > 0 || counters.open_uploads > 0)
+    Ok(is_behind || counters.oldest_request.is_some() || counters.open_uploads > 0)
 }
 
 /// Returns the counters of the cluster, such as the number of files.
 pub fn counters(view: &dyn StateReader) -> Result<Counters, StateError> {
-    Ok(read(view, &key::COUNTERS)?.unwrap_or_default())
+    Ok(COUNTERS.get(view, ())?.unwrap_or_default())
 }

@@ -7,12 +7,14 @@
 //!
 //! The newest [`RECEIPTS_KEPT_MAX`] changes are kept in the state. This module never deletes the data of chunks.
 
+use super::RecordReceipts;
 use super::error::{MetadataError, StateError};
 use super::group::{GroupRecord, PlacedNode};
-use super::record::{CopyChange, FileRecord, NodeRecord, ReceiptRecord, Record, damaged};
+use super::record::{CopyChange, NodeRecord, ReceiptRecord};
+use super::table::QueueBounds;
+use super::tables::{FILES, GROUPS, RECEIPTS};
 use super::transaction::Transaction;
-use super::view::{StateReader, scan_table};
-use super::{RecordReceipts, key};
+use super::view::StateReader;
 use crate::id::NodeId;
 use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::refusal::Refusal;
@@ -37,9 +39,9 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordReceipts) -> Result<(), 
 /// Records the result of one repair order. Returns false if the result changes nothing.
 fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Result<bool, MetadataError> {
     let (file, index, slot) = (receipt.chunk.blob.file, receipt.chunk.index.group(), receipt.chunk.index.slot());
-    let record = tx.get::<FileRecord>(&key::file(file))?;
+    let record = tx.get(FILES, file)?;
     let Some(record) = record.filter(|record| record.random == receipt.chunk.blob.random) else { return Ok(false) };
-    let Some(mut group) = tx.get::<GroupRecord>(&key::group(file, index))? else { return Ok(false) };
+    let Some(mut group) = tx.get(GROUPS, (file, index))? else { return Ok(false) };
     let is_known = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
     if !is_known {
         return Ok(false);
@@ -74,7 +76,7 @@ fn take(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Res
         tx.counters.copies_made += u64::from(matches!(change, CopyChange::Made { .. }) && !is_found);
         tx.counters.losses += u64::from(matches!(change, CopyChange::Missing | CopyChange::Damaged));
         let (chunk, epoch, source, at) = (receipt.chunk, receipt.epoch, source.node, tx.counters.time);
-        keep(tx, &ReceiptRecord { at, chunk, epoch, source, change });
+        RECEIPTS.push_within(&mut tx.state, &ReceiptRecord { at, chunk, epoch, source, change }, RECEIPTS_KEPT_MAX)?;
     }
     Ok(true)
 }
@@ -151,16 +153,6 @@ fn placed(node: &NodeRecord) -> PlacedNode {
     PlacedNode { node: node.node, generation: node.generation }
 }
 
-/// Adds a receipt to the state, and removes the oldest one if there are too many.
-fn keep(tx: &mut Transaction<'_>, record: &ReceiptRecord) {
-    let number = tx.counters.next_receipt;
-    tx.counters.next_receipt += 1;
-    tx.put(key::receipt(number), record);
-    if let Some(oldest) = number.checked_sub(RECEIPTS_KEPT_MAX) {
-        tx.delete(key::receipt(oldest));
-    }
-}
-
 /// Returns the receipts (results of repair orders) with higher numbers than `after`, oldest first: at most `limit`, and
 /// at most [`REPAIR_PAGE_MAX`].
 pub fn receipts(
@@ -168,18 +160,13 @@ pub fn receipts(
     after: Option<u64>,
     limit: usize,
 ) -> Result<Vec<(u64, ReceiptRecord)>, StateError> {
-    let pairs = scan_table(view, key::RECEIPT, after.map(key::receipt), limit.min(REPAIR_PAGE_MAX))?;
-    let read = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let number = key::parse_receipt(key).ok_or_else(|| damaged::<ReceiptRecord>(key))?;
-        Ok(ReceiptRecord::from_bytes(key, value).map(|record| (number, record))?)
-    };
-    pairs.iter().map(read).collect()
+    RECEIPTS.rows(view, after.map_or(0, |after| after.saturating_add(1))..u64::MAX, limit.min(REPAIR_PAGE_MAX))
 }
 
 /// Searches [`REPAIR_PAGE_MAX`] receipts.
 pub fn find_receipts(view: &dyn StateReader, request: &FindReceipts) -> Result<FoundReceipts, StateError> {
-    let next = super::counters(view)?.next_receipt;
-    let (oldest, end) = (next.saturating_sub(RECEIPTS_KEPT_MAX), next.min(request.before));
+    let QueueBounds { first: oldest, next } = RECEIPTS.bounds(view)?;
+    let end = next.min(request.before);
     let first = end.saturating_sub(REPAIR_PAGE_MAX as u64);
     let fits = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
         (ReceiptFilter::Chunk(file, index), _) => (receipt.chunk.blob.file, receipt.chunk.index) == (file, index),
@@ -188,7 +175,7 @@ pub fn find_receipts(view: &dyn StateReader, request: &FindReceipts) -> Result<F
         }
         (ReceiptFilter::Node(node), _) => receipt.source == node,
     };
-    let page = receipts(view, first.checked_sub(1), REPAIR_PAGE_MAX)?.into_iter().rev();
-    let receipts = page.filter(|(number, _)| *number < end).map(|(_, receipt)| receipt).filter(fits).collect();
+    let page = RECEIPTS.rows(view, first..end, REPAIR_PAGE_MAX)?.into_iter().rev();
+    let receipts = page.map(|(_, receipt)| receipt).filter(fits).collect();
     Ok(FoundReceipts { receipts, before: (first > oldest).then_some(first) })
 }

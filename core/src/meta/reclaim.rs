@@ -17,13 +17,12 @@
 //! the backup.
 
 use super::error::{MetadataError, StateError};
-use super::record::{
-    FileContent, FileRecord, FileState, FreedContent, OpenFile, Record, damaged, group_count, read_referred,
-};
+use super::record::{FileContent, FileRecord, FileState, FreedContent, OpenFile, group_count};
 use super::removal::RemovalGrace;
+use super::tables::{FILES, FREED, NONCES, REMOVED, UNUSED};
 use super::transaction::Transaction;
-use super::view::{StateReader, scan_table};
-use super::{ReclaimSpace, extent, key, resume, time};
+use super::view::StateReader;
+use super::{ReclaimSpace, extent, resume, time};
 use crate::id::{FileId, GroupIndex, UploadNonce};
 use crate::limit::{
     DELETE_GRACE_MIN_MS, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
@@ -32,7 +31,6 @@ use crate::limit::{
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use crate::wire::membership::FreedBlobs;
-use std::ops::Bound;
 use std::time::Duration;
 
 const DELETE_GRACE_MIN: Duration = Duration::from_millis(DELETE_GRACE_MIN_MS);
@@ -65,7 +63,7 @@ pub fn can_reclaim(view: &dyn StateReader, now: ClusterTime, command: &ReclaimSp
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn freed_blobs(view: &dyn StateReader, from: u64, before: u64) -> Result<FreedBlobs, StateError> {
-    let rows = freed(view, from, before, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
+    let rows = FREED.rows(view, from..before, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
     let last = rows.last().filter(|_| rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX);
     let next = last.map_or(before.max(from), |(number, _)| number + 1);
     Ok(FreedBlobs { blobs: rows.iter().map(|(_, content)| content.blob).collect(), next })
@@ -77,7 +75,7 @@ pub fn freed_blobs(view: &dyn StateReader, from: u64, before: u64) -> Result<Fre
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn listed_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError> {
-    let rows = freed(view, from, u64::MAX, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
+    let rows = FREED.rows(view, from..u64::MAX, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
     Ok(rows.iter().map(|(_, content)| content.bytes).sum())
 }
 
@@ -93,11 +91,10 @@ pub fn expired_uploads(
     after: Option<UploadNonce>,
 ) -> Result<(Vec<UploadNonce>, Option<UploadNonce>), StateError> {
     let (now, expiry) = (time(view)?, upload_expiry(view, is_short)?);
-    let pairs = scan_table(view, key::NONCE, after.map(key::nonce), UPLOADS_CHECKED_AT_ONCE)?;
+    let uploads = NONCES.range(..).after_key(after).rows(view, UPLOADS_CHECKED_AT_ONCE)?;
     let (mut expired, mut last) = (Vec::new(), None);
-    for (own, value) in &pairs {
-        let nonce = key::parse_nonce(own).ok_or_else(|| damaged::<FileId>(own))?;
-        let record: FileRecord = read_referred(view, &key::file(FileId::from_bytes(own, value)?))?;
+    for &(nonce, file) in &uploads {
+        let record = FILES.referred(view, file)?;
         if let FileState::Open(open) = &record.state
             && has_expired(open, now, expiry)
         {
@@ -105,7 +102,7 @@ pub fn expired_uploads(
         }
         last = Some(nonce);
     }
-    Ok((expired, last.filter(|_| pairs.len() == UPLOADS_CHECKED_AT_ONCE)))
+    Ok((expired, last.filter(|_| uploads.len() == UPLOADS_CHECKED_AT_ONCE)))
 }
 
 fn upload_expiry(view: &dyn StateReader, is_short: bool) -> Result<Duration, StateError> {
@@ -123,15 +120,15 @@ fn close_expired_uploads(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Re
     let expiry = upload_expiry(&tx.state, command.is_short)?;
     let mut is_closed = false;
     for nonce in &command.expired_uploads {
-        let Some(file) = tx.get::<FileId>(&key::nonce(*nonce))? else { continue };
-        let record: FileRecord = read_referred(&tx.state, &key::file(file))?;
+        let Some(file) = tx.get(NONCES, *nonce)? else { continue };
+        let record = FILES.referred(&tx.state, file)?;
         let FileState::Open(open) = &record.state else { continue };
         if !has_expired(open, tx.counters.time, expiry) {
             continue;
         }
         resume::close(tx, open, file)?;
         let FreedContent { groups, bytes, .. } = uploaded_so_far(file, &record, open);
-        free(tx, file, &record, groups, bytes);
+        free(tx, file, &record, groups, bytes)?;
         is_closed = true;
     }
     Ok(is_closed)
@@ -146,36 +143,31 @@ pub(super) fn uploaded_so_far(file: FileId, record: &FileRecord, open: &OpenFile
 /// Removes file versions that can no longer be restored. If `is_short` is true, others follow that were removed some time ago.
 fn expire_versions(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, MetadataError> {
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
-    let first = key::unused(tx.counters.first_unused, FileId(0));
-    let end = [key::UNUSED + 1];
-    let rows = tx.state.scan(Bound::Included(&first), Bound::Excluded(&end), FREED_VERSIONS_PER_ENTRY_MAX)?;
+    let rows = UNUSED.range((tx.counters.first_unused, FileId(0))..).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
     let mut work = 0;
-    for (own, _) in rows {
-        let (since, file) = key::parse_pair(&own).ok_or_else(|| damaged::<()>(&own))?;
-        let since = ClusterTime(since);
+    for (since, file) in rows {
         let is_over = grace.is_over(since) || is_short && grace.age(since) >= DELETE_GRACE_MIN;
         if !is_over || work >= FREED_VERSIONS_PER_ENTRY_MAX {
             break;
         }
         tx.counters.first_unused = since;
-        tx.delete(own);
-        work += expire(tx, FileId(file))?;
+        tx.delete(UNUSED, (since, file));
+        work += expire(tx, file)?;
     }
     Ok(work > 0)
 }
 
 /// Removes one file version. Returns how much work this was: one for the version, and one for each extent.
 fn expire(tx: &mut Transaction<'_>, file: FileId) -> Result<usize, MetadataError> {
-    let own = key::file(file);
-    let record: FileRecord = read_referred(&tx.state, &own)?;
+    let record = FILES.referred(&tx.state, file)?;
     if let FileState::Removed(removed) = &record.state {
-        tx.delete(key::removed(removed, file));
+        tx.delete(REMOVED, removed.key(file));
         tx.counters.removed_bytes = tx.counters.removed_bytes.saturating_sub(removed.size);
     }
-    let uploaded = record.uploaded_bytes().ok_or_else(|| damaged::<FileRecord>(&own))?;
+    let uploaded = record.uploaded_bytes().ok_or_else(|| FILES.damaged(file))?;
     let used = extent::remove(tx, file, &record)?;
     let expired = FileRecord { content: FileContent::Whole, state: FileState::Expired(uploaded), ..record };
-    tx.put(own, &expired);
+    tx.put(FILES, file, &expired);
     let extents = match record.content {
         FileContent::Whole => 0,
         FileContent::Extents { count, .. } => count as usize,
@@ -188,43 +180,49 @@ fn expire(tx: &mut Transaction<'_>, file: FileId) -> Result<usize, MetadataError
 
 /// Frees a content if no file can use it any more.
 fn free_if_unused(tx: &mut Transaction<'_>, content: FileId) -> Result<(), MetadataError> {
-    let own = key::file(content);
-    let record: FileRecord = read_referred(&tx.state, &own)?;
+    let record = FILES.referred(&tx.state, content)?;
     let has_own_file = !matches!(record.state, FileState::Expired(_) | FileState::Appended(_));
     if has_own_file || extent::is_used(&tx.state, content)? {
         return Ok(());
     }
-    let uploaded = record.uploaded_bytes().ok_or_else(|| damaged::<FileRecord>(&own))?;
+    let uploaded = record.uploaded_bytes().ok_or_else(|| FILES.damaged(content))?;
     let groups = u32::try_from(group_count(record.chunk_size.chunk_count(uploaded)));
-    free(tx, content, &record, groups.map_err(|_| damaged::<FileRecord>(&own))?, uploaded);
+    free(tx, content, &record, groups.map_err(|_| FILES.damaged(content))?, uploaded)?;
     Ok(())
 }
 
 /// Adds a content to the list of freed content. Without groups, it only loses its record.
-pub(super) fn free(tx: &mut Transaction<'_>, file: FileId, record: &FileRecord, groups: u32, bytes: u64) {
+pub(super) fn free(
+    tx: &mut Transaction<'_>,
+    file: FileId,
+    record: &FileRecord,
+    groups: u32,
+    bytes: u64,
+) -> Result<(), StateError> {
     if groups == 0 {
-        tx.delete(key::file(file));
+        tx.delete(FILES, file);
     } else {
-        tx.put(key::file(file), &FileRecord { state: FileState::Freed, ..record.clone() });
-        tx.put(key::freed(tx.counters.next_freed), &FreedContent { blob: record.blob(file), groups, bytes });
-        tx.counters.next_freed += 1;
+        tx.put(FILES, file, &FileRecord { state: FileState::Freed, ..record.clone() });
+        FREED.push(&mut tx.state, &FreedContent { blob: record.blob(file), groups, bytes })?;
         tx.counters.freed_bytes += bytes;
     }
+    Ok(())
 }
 
 /// Deletes the groups of freed content, in the order of the list.
 fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    let (first, end) = (tx.counters.next_deletable, tx.counters.next_freed);
     let mut room = FREED_GROUPS_PER_ENTRY_MAX;
-    for (number, mut content) in freed(&tx.state, first, end, FREED_GROUPS_PER_ENTRY_MAX as usize)? {
+    for (number, mut content) in
+        FREED.rows(&tx.state, tx.counters.next_deletable..u64::MAX, FREED_GROUPS_PER_ENTRY_MAX as usize)?
+    {
         let deleted = content.groups.min(room);
-        let record: FileRecord = read_referred(&tx.state, &key::file(content.blob.file))?;
+        let record = FILES.referred(&tx.state, content.blob.file)?;
         for _ in 0..deleted {
             content.groups -= 1;
             tx.delete_group(content.blob.file, GroupIndex(content.groups), record.replication)?;
         }
         room -= deleted;
-        tx.put(key::freed(number), &content);
+        FREED.replace(&mut tx.state, number, &content);
         if content.groups > 0 {
             break;
         }
@@ -235,28 +233,12 @@ fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 
 /// Removes content from the list that all storage nodes have deleted.
 fn forget_deleted(tx: &mut Transaction<'_>, deleted_before: u64) -> Result<bool, MetadataError> {
-    let (first, end) = (tx.counters.first_freed, deleted_before.min(tx.counters.next_deletable));
-    if first >= end {
-        return Ok(false);
-    }
-    let limit = FREED_GROUPS_PER_ENTRY_MAX as usize;
-    let rows = freed(&tx.state, first, end, limit)?;
+    let end = deleted_before.min(tx.counters.next_deletable);
+    let rows = FREED.rows(&tx.state, 0..end, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
     for (number, content) in &rows {
-        tx.delete(key::freed(*number));
-        tx.delete(key::file(content.blob.file));
+        FREED.pop(&mut tx.state, *number)?;
+        tx.delete(FILES, content.blob.file);
         tx.counters.freed_bytes = tx.counters.freed_bytes.saturating_sub(content.bytes);
     }
-    let last = rows.last().filter(|_| rows.len() == limit);
-    tx.counters.first_freed = last.map_or(end, |(number, _)| number + 1);
-    Ok(true)
-}
-
-/// Returns the rows of the list of freed content with numbers from `first` to below `end`.
-fn freed(view: &dyn StateReader, first: u64, end: u64, limit: usize) -> Result<Vec<(u64, FreedContent)>, StateError> {
-    let pairs = view.scan(Bound::Included(&key::freed(first)), Bound::Excluded(&key::freed(end)), limit)?;
-    let row = |(own, value): &(Vec<u8>, Vec<u8>)| {
-        let number = key::parse_freed(own).ok_or_else(|| damaged::<FreedContent>(own))?;
-        Ok((number, FreedContent::from_bytes(own, value)?))
-    };
-    pairs.iter().map(row).collect()
+    Ok(!rows.is_empty())
 }

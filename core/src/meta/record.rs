@@ -1,90 +1,25 @@
 //! The records of the metadata state.
-//!
-//! A record is encoded as one version byte, followed by postcard. The order of fields and variants is the storage
-//! format.
-//!
-//! Decoding fails with a [`DamagedRecord`] if the bytes are not exactly one valid record. Decoding never panics.
 
-use super::error::{DamagedRecord, StateError};
+use super::Outcome;
 pub use super::layout::{ExtentRecord, RevisionRecord};
+use super::table::Record;
 pub use super::totals::Counters;
-use super::view::StateReader;
-use super::{Outcome, key};
 use crate::checksum::Digest;
 use crate::id::{
-    BlobId, BootId, ChunkId, ChunkIndex, ClusterIdentity, DirectoryId, Epoch, FileId, Incarnation, NodeId, RequestId,
-    StoreId, UploadNonce,
+    BlobId, BootId, ChunkId, ChunkIndex, ClusterIdentity, DirectoryId, Epoch, FileId, Incarnation, NodeId, StoreId,
+    UploadNonce,
 };
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::location::Location;
 use crate::name::FileName;
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
-use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
-use crate::wire;
 use crate::wire::membership::CopyReason;
-use crate::wire::metadata::{
-    Event, ExtendedAttributes, FileAttributes, FileInfo, Lineage, NodeMode, RemovalReason, Splice,
-};
-use serde::de::DeserializeOwned;
+use crate::wire::metadata::{ExtendedAttributes, FileAttributes, FileInfo, Lineage, NodeMode, RemovalReason, Splice};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::ops::Range;
-
-/// The version byte of every record that this build writes.
-const VERSION: u8 = 9;
-
-/// A record that can be stored at a key of the metadata state.
-pub trait Record: Serialize + DeserializeOwned {
-    /// The name of this kind of record in error messages.
-    const KIND: &'static str;
-
-    /// Returns true if the parts of the record do not contradict each other.
-    fn is_sound(&self) -> bool {
-        true
-    }
-
-    /// Encodes the record as the value of its key.
-    fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = vec![VERSION];
-        bytes.extend(wire::encode(self));
-        bytes
-    }
-
-    /// Decodes the record from the value of its key.
-    fn from_bytes(key: &[u8], bytes: &[u8]) -> Result<Self, DamagedRecord> {
-        bytes
-            .strip_prefix(&[VERSION])
-            .and_then(|bytes| wire::decode::<Self>(bytes).ok())
-            .filter(Self::is_sound)
-            .ok_or_else(|| damaged::<Self>(key))
-    }
-}
-
-/// Returns the error for a record that is damaged or contradicts the rest of the state.
-pub fn damaged<R: Record>(key: &[u8]) -> DamagedRecord {
-    DamagedRecord { kind: R::KIND, key: key.to_vec() }
-}
-
-/// Returns the record at a key, or `None` if the key does not exist.
-pub fn read<R: Record>(view: &dyn StateReader, key: &[u8]) -> Result<Option<R>, StateError> {
-    let Some(bytes) = view.get(key)? else { return Ok(None) };
-    Ok(Some(R::from_bytes(key, &bytes)?))
-}
-
-/// Returns the record at a key that must exist, because other records refer to it.
-pub fn read_referred<R: Record>(view: &dyn StateReader, key: &[u8]) -> Result<R, StateError> {
-    read(view, key)?.ok_or_else(|| damaged::<R>(key).into())
-}
-
-/// Returns the record of a file version that must have a name, and the details of the committed file.
-pub fn read_named(view: &dyn StateReader, file: FileId) -> Result<(FileRecord, CommittedFile), StateError> {
-    let own = key::file(file);
-    let record: FileRecord = read_referred(view, &own)?;
-    let committed = record.committed().ok_or_else(|| damaged::<FileRecord>(&own))?.clone();
-    Ok((record, committed))
-}
 
 /// The identity and the settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,8 +35,13 @@ pub struct ClusterRecord {
     pub settings: ClusterSettings,
 }
 
-impl Record for TokenSecret {
-    const KIND: &'static str = "token secret";
+/// What has a name in a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EntryTarget {
+    /// The current version of a file.
+    File(FileId),
+    /// A directory.
+    Directory(DirectoryId),
 }
 
 /// The position of a directory in the tree.
@@ -460,32 +400,8 @@ pub enum CopyChange {
     Damaged,
 }
 
-macro_rules! records {
-    ($($record:ty: $kind:literal;)+) => {$(
-        impl Record for $record {
-            const KIND: &'static str = $kind;
-        }
-    )+};
-}
-
-records! {
-    ClusterRecord: "cluster";
-    Counters: "counters";
-    DirectoryId: "directory entry";
-    FileId: "file entry";
-    DirectoryRecord: "directory";
-    Event: "event";
-    FreedContent: "freed content";
-    NodeRecord: "node";
-    ReceiptRecord: "receipt";
-    RequestRecord: "request";
-    RequestId: "request order";
-    Vec<FileId>: "open uploads";
-    (): "index entry";
-}
-
 impl Record for FileRecord {
-    const KIND: &'static str = "file";
+    const VERSION: u8 = 1;
 
     fn is_sound(&self) -> bool {
         match &self.state {

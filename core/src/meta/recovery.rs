@@ -6,10 +6,11 @@
 //! The chunks that the restored state does not know are kept until an operator gives them up ([`DiscardUnknown`]).
 
 use super::error::{MetadataError, StateError};
-use super::record::{ClusterRecord, FileRecord, FileState, FreedContent, NodeRecord, Record, read, read_referred};
+use super::record::{ClusterRecord, FileRecord, FileState, FreedContent, NodeRecord};
+use super::tables::{ABANDONED, CLUSTER, FILES, FREED, NODES, NONCES, OPEN_UPLOADS, TOKEN_SECRET};
 use super::transaction::Transaction;
-use super::view::{StateReader, scan_table};
-use super::{Changes, RecordEvents, all_nodes, event, key, reclaim};
+use super::view::StateReader;
+use super::{Changes, RecordEvents, all_nodes, event, reclaim};
 use crate::id::{BootId, DirectoryId, FileId, History, Incarnation};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::refusal::Refusal;
@@ -55,7 +56,7 @@ pub fn begin_history(
     counters.reserved.clear();
     let last_time = counters.time;
     // The last numbers of the list may have been used since, for other content.
-    counters.next_freed = next(counters.next_freed);
+    FREED.skip_to(&mut tx.state, next(FREED.bounds(view)?.next))?;
     counters.time = counters.time.plus(SKIPPED_TIME).max(ClusterTime(history.number() * 1000));
     counters.forgotten_before = counters.time;
     // An old copy may have run for a long time before it was noticed, and have let the reservations of lost files expire.
@@ -64,13 +65,13 @@ pub fn begin_history(
     counters.history.discarded_before = FileId(0);
     record.cluster.history = history;
     record.skipped_time.push(last_time..counters.time);
-    tx.put::<ClusterRecord>(key::CLUSTER.to_vec(), &record);
-    tx.put(key::TOKEN_SECRET.to_vec(), &secret);
+    tx.put(CLUSTER, (), &record);
+    tx.put(TOKEN_SECRET, (), &secret);
     // Storage nodes may have lost copies since that the state shows as verified. With another boot id, each of them gets
     // a new incarnation when it registers again.
     for node in all_nodes(view)? {
         let (boot, incarnation) = (BootId(!node.boot.0), Incarnation(node.incarnation.0 + SKIPPED_INCARNATIONS));
-        tx.put(key::node(node.node), &NodeRecord { boot, incarnation, ..node });
+        tx.put(NODES, node.node, &NodeRecord { boot, incarnation, ..node });
     }
     let files = count(tx.counters.files, "file", "files");
     let text =
@@ -90,23 +91,21 @@ pub fn begin_history(
 /// Fails if the state cannot be read.
 pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateError> {
     let mut tx = Transaction::open(view)?;
-    let uploads = scan_table(view, key::NONCE, None, UPLOADS_AT_ONCE)?;
-    let names = scan_table(view, key::OPEN_UPLOADS, None, UPLOADS_AT_ONCE)?;
+    let uploads = NONCES.range(..).rows(view, UPLOADS_AT_ONCE)?;
+    let names = OPEN_UPLOADS.range(..).keys(view, UPLOADS_AT_ONCE)?;
     if uploads.is_empty() && names.is_empty() {
         return Ok(None);
     }
-    for (nonce, _) in uploads {
-        if let Some(file) = read::<FileId>(view, &nonce)? {
-            let record: FileRecord = read_referred(view, &key::file(file))?;
-            if let FileState::Open(open) = &record.state {
-                tx.put(key::abandoned(file), &reclaim::uploaded_so_far(file, &record, open));
-            }
-            tx.put(key::file(file), &FileRecord { state: FileState::Abandoned, ..record });
-            tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
+    for (nonce, file) in uploads {
+        let record = FILES.referred(view, file)?;
+        if let FileState::Open(open) = &record.state {
+            tx.put(ABANDONED, file, &reclaim::uploaded_so_far(file, &record, open));
         }
-        tx.delete(nonce);
+        tx.put(FILES, file, &FileRecord { state: FileState::Abandoned, ..record });
+        tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
+        tx.delete(NONCES, nonce);
     }
-    names.into_iter().for_each(|(name, _)| tx.delete(name));
+    names.into_iter().for_each(|name| tx.delete(OPEN_UPLOADS, name));
     Ok(Some(tx.into_changes()))
 }
 
@@ -117,14 +116,13 @@ pub(super) fn discard_unknown(tx: &mut Transaction<'_>, command: &DiscardUnknown
     if record.cluster.history != command.history {
         return Err(Refusal::OldHistory.into());
     }
-    tx.put(key::CLUSTER.to_vec(), &ClusterRecord { skipped: Vec::new(), ..record });
+    tx.put(CLUSTER, (), &ClusterRecord { skipped: Vec::new(), ..record });
     tx.counters.history.discarded_before = tx.counters.next_file;
-    let uploads = scan_table(&tx.state, key::ABANDONED, None, FREED_VERSIONS_PER_ENTRY_MAX)?;
-    for (own, value) in &uploads {
-        let FreedContent { blob, groups, bytes } = FreedContent::from_bytes(own, value).map_err(StateError::from)?;
-        let record: FileRecord = read_referred(&tx.state, &key::file(blob.file))?;
-        reclaim::free(tx, blob.file, &record, groups, bytes);
-        tx.delete(own.clone());
+    let uploads = ABANDONED.range(..).rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
+    for &(file, FreedContent { groups, bytes, .. }) in &uploads {
+        let record = FILES.referred(&tx.state, file)?;
+        reclaim::free(tx, file, &record, groups, bytes)?;
+        tx.delete(ABANDONED, file);
     }
     Ok(uploads.len() == FREED_VERSIONS_PER_ENTRY_MAX)
 }

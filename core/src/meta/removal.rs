@@ -6,11 +6,13 @@
 //! ([`super::reclaim`]).
 
 use super::error::{MetadataError, StateError};
-use super::page::{PageBudget, PairScan};
-use super::record::{ClusterRecord, FileRecord, FileState, RemovedFile, damaged, read, read_named, read_referred};
+use super::page::PageBudget;
+use super::record::{FileRecord, FileState, RemovedFile};
+use super::tables::{CLUSTER, FILES, REMOVED};
 use super::transaction::Transaction;
+use super::tree::read_named;
 use super::view::StateReader;
-use super::{key, time, tree};
+use super::{time, tree};
 use crate::id::FileId;
 use crate::limit::{DELETED_FILES_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX};
 use crate::name::FileName;
@@ -21,7 +23,8 @@ use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{
     DeleteFile, DeleteFiles, DeletedFile, DeletedPage, FileInfo, FileTarget, ListDeleted, RemovalReason,
 };
-use std::ops::{Bound, Range};
+use std::cmp::Reverse;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Deletes a committed file and returns its metadata.
@@ -51,7 +54,7 @@ pub fn delete_listed(tx: &mut Transaction<'_>, delete: &DeleteFiles) -> Result<V
 
 /// Deletes a committed file. If this is refused, nothing has changed.
 fn delete_below(tx: &mut Transaction<'_>, file: FileId, prefix: &str) -> Result<FileInfo, MetadataError> {
-    let record: FileRecord = tx.get(&key::file(file))?.ok_or(Refusal::NotFound)?;
+    let record = tx.get(FILES, file)?.ok_or(Refusal::NotFound)?;
     let committed = record.committed().ok_or(Refusal::NotFound)?;
     let name = tree::name(&tx.state, committed.directory, &committed.component)?;
     if !name.as_str().starts_with(prefix) {
@@ -81,8 +84,8 @@ pub fn remove(
 /// Keeps a file version without a name until the grace period is over.
 pub fn keep(tx: &mut Transaction<'_>, (file, record): (FileId, FileRecord), removed: RemovedFile) {
     tx.counters.removed_bytes = tx.counters.removed_bytes.saturating_add(removed.size);
-    tx.put(key::removed(&removed, file), &());
-    tx.put(key::file(file), &FileRecord { state: FileState::Removed(removed), ..record });
+    tx.put(REMOVED, removed.key(file), &());
+    tx.put(FILES, file, &FileRecord { state: FileState::Removed(removed), ..record });
     tx.release(file);
 }
 
@@ -97,7 +100,7 @@ pub struct RemovalGrace {
 impl RemovalGrace {
     /// Reads the settings of the cluster. `now` is the current cluster time.
     pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
-        let cluster: Option<ClusterRecord> = read(view, &key::CLUSTER)?;
+        let cluster = CLUSTER.get(view, ())?;
         let (skipped, settings) = cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
         Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
     }
@@ -150,16 +153,14 @@ pub fn list_deleted(
     if request.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
-    let first = key::removed_named(request.prefix.as_bytes());
-    let after = request.after.as_deref().map(key::removed_named).filter(|after| *after >= first);
-    let start = after.map_or(Bound::Included(first), Bound::Excluded);
+    let first = (request.prefix.clone(), Reverse(ClusterTime(u64::MAX)), false, Reverse(FileId(u64::MAX)));
     let grace = RemovalGrace::read(view, now)?;
     let mut room = PageBudget::new(request.limit);
     let (mut expired, mut last) = (0, None);
-    let mut rows = PairScan::new(start, &key::REMOVED_END);
-    while let Some((own, _)) = rows.next(view)? {
-        let (name, removed, file) = key::parse_removed(&own).ok_or_else(|| damaged::<()>(&own))?;
-        if !name.starts_with(&request.prefix) || request.whole_name && name != request.prefix {
+    let mut rows = REMOVED.range(first..).after(request.after.as_deref()).scan();
+    while let Some((key, ())) = rows.next(view)? {
+        let (ref name, Reverse(removed), _, Reverse(file)) = key;
+        if !name.starts_with(&request.prefix) || request.whole_name && *name != request.prefix {
             break;
         }
         let left = grace.left(removed);
@@ -180,19 +181,25 @@ pub fn list_deleted(
             break;
         }
         page.files.extend(found);
-        last = own.get(1..).map(<[u8]>::to_vec);
+        last = Some(REMOVED.encode(&key));
     }
     Ok(page)
 }
 
 fn deleted_file(view: &dyn StateReader, file: FileId, grace: &RemovalGrace) -> Result<DeletedFile, StateError> {
-    let own = key::file(file);
-    let record: FileRecord = read_referred(view, &own)?;
-    let FileState::Removed(removed) = &record.state else { return Err(damaged::<FileRecord>(&own).into()) };
+    let record = FILES.referred(view, file)?;
+    let FileState::Removed(removed) = &record.state else { return Err(FILES.damaged(file).into()) };
     Ok(DeletedFile {
         info: record.info(file, removed.name.clone(), removed.size),
         reason: removed.reason,
         removed_ms: whole_milliseconds(grace.age(removed.at)),
         left_ms: whole_milliseconds(grace.left(removed.at)),
     })
+}
+
+impl RemovedFile {
+    /// Returns the key of the file version `file` in the table of removed versions.
+    pub(super) fn key(&self, file: FileId) -> (String, Reverse<ClusterTime>, bool, Reverse<FileId>) {
+        (self.name.to_string(), Reverse(self.at), self.reason != RemovalReason::Deleted, Reverse(file))
+    }
 }

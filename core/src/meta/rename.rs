@@ -5,10 +5,12 @@
 //! whether a move could make a name too long. Open uploads keep the name that they were created with.
 
 use super::error::MetadataError;
-use super::record::{CommittedFile, DirectoryRecord, FileRecord, FileState, read_named, read_referred};
+use super::record::{CommittedFile, FileRecord, FileState};
+use super::tables::{DIRECTORIES, FILES};
 use super::transaction::Transaction;
+use super::tree::read_named;
 use super::tree::{self, NameLookup};
-use super::{directory, key, removal};
+use super::{directory, removal};
 use crate::id::{DirectoryId, FileId};
 use crate::limit::NAME_BYTES_MAX;
 use crate::name::FileName;
@@ -45,8 +47,7 @@ fn clear_target(tx: &mut Transaction<'_>, asked: &MoveName, source: NameLookup) 
             removal::remove(tx, file, asked.to.clone(), RemovalReason::Replaced)
         }
         (NameLookup::Directory { .. }, NameLookup::Directory { .. }) if replaces => {
-            let MoveName { request, first_tried, .. } = *asked;
-            directory::remove(tx, &RemoveDirectory { request, first_tried, name: asked.to.clone(), when_empty: false })
+            directory::remove(tx, &RemoveDirectory { name: asked.to.clone(), when_empty: false })
         }
         _ => Err(Refusal::NameExists.into()),
     }
@@ -69,7 +70,7 @@ fn move_file(
     let directory = tree::link(tx, &asked.to, file)?;
     let info = record.info(file, asked.to.clone(), committed.size);
     let committed = CommittedFile { directory, component: asked.to.base().to_owned(), ..committed };
-    tx.put(key::file(file), &FileRecord { state: FileState::Committed(committed), ..record });
+    tx.put(FILES, file, &FileRecord { state: FileState::Committed(committed), ..record });
     tree::unlink(tx, parent, asked.from.base())?;
     Ok(info)
 }
@@ -80,7 +81,7 @@ fn move_directory(
     parent: DirectoryId,
     directory: DirectoryId,
 ) -> Result<(), MetadataError> {
-    let record: DirectoryRecord = read_referred(&tx.state, &key::directory(directory))?;
+    let record = DIRECTORIES.referred(&tx.state, directory)?;
     if asked.to.as_str().len() + 1 + usize::from(record.longest) > NAME_BYTES_MAX {
         return Err(Refusal::NameTooLong.into());
     }

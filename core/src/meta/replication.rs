@@ -3,12 +3,13 @@
 //! Files can share chunks, which then have as many copies as any of these files asks for.
 
 use super::error::{MetadataError, StateError};
-use super::group::GroupRecord;
-use super::record::{DirectoryRecord, ExtentRecord, FileRecord, FileState, group_count, read_named, read_referred};
+use super::record::{DirectoryRecord, ExtentRecord, FileRecord, FileState, group_count};
+use super::tables::{DIRECTORIES, FILES, GROUPS};
 use super::transaction::Transaction;
+use super::tree::read_named;
 use super::tree::{self, NameLookup};
 use super::view::StateReader;
-use super::{cluster, extent, key};
+use super::{cluster, extent};
 use crate::id::{DirectoryId, FileId, GroupIndex};
 use crate::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::name::FileName;
@@ -25,7 +26,7 @@ fn inherited(view: &dyn StateReader, name: &FileName, settings: &ClusterSettings
     let (mut parent, mut copies) = (DirectoryId::ROOT, settings.replication);
     for component in name.components() {
         let Some(directory) = tree::directory_in(view, parent, component)? else { break };
-        copies = read_referred::<DirectoryRecord>(view, &key::directory(directory))?.replication.unwrap_or(copies);
+        copies = DIRECTORIES.referred(view, directory)?.replication.unwrap_or(copies);
         parent = directory;
     }
     Ok(copies)
@@ -76,13 +77,13 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replica
         NameLookup::File { file, .. } => {
             let (record, _) = read_named(&tx.state, file)?;
             let extents = extent::extents(&tx.state, file, &record, None)?;
-            tx.put(key::file(file), &FileRecord { asked_replication: asked, ..record });
+            tx.put(FILES, file, &FileRecord { asked_replication: asked, ..record });
             adjust_extents(tx, &extents, asked)?;
         }
         NameLookup::Directory { directory, .. } => {
-            let record: DirectoryRecord = read_referred(&tx.state, &key::directory(directory))?;
+            let record = DIRECTORIES.referred(&tx.state, directory)?;
             let kept = record.kept.or(copies.map(|_| (*now).into()));
-            tx.put(key::directory(directory), &DirectoryRecord { replication: *copies, kept, ..record });
+            tx.put(DIRECTORIES, directory, &DirectoryRecord { replication: *copies, kept, ..record });
         }
         NameLookup::Free | NameLookup::BelowFile => {}
     }
@@ -99,11 +100,11 @@ pub fn adjust_extents(tx: &mut Transaction<'_>, extents: &[ExtentRecord], asked:
 /// Gives the chunks of a content the `asked` number of copies, or more if another file needs them. `room` is the number of
 /// groups that may still be changed.
 fn adjust(tx: &mut Transaction<'_>, content: FileId, asked: u8, room: &mut u64) -> Result<(), MetadataError> {
-    let record: FileRecord = read_referred(&tx.state, &key::file(content))?;
+    let record = FILES.referred(&tx.state, content)?;
     let users = extent::users(&tx.state, content, FileId(u64::MAX), USERS_MAX)?;
     let mut replication = if users.len() == USERS_MAX { asked.max(record.replication) } else { asked };
     for user in users.into_iter().chain([content]) {
-        let user: FileRecord = read_referred(&tx.state, &key::file(user))?;
+        let user = FILES.referred(&tx.state, user)?;
         if matches!(user.state, FileState::Committed(_) | FileState::Removed(_)) {
             replication = replication.max(user.asked_replication);
         }
@@ -114,7 +115,7 @@ fn adjust(tx: &mut Transaction<'_>, content: FileId, asked: u8, room: &mut u64) 
     let groups = group_count(record.chunk_size.chunk_count(record.uploaded_bytes().unwrap_or(0)));
     *room = room.checked_sub(groups).ok_or(Refusal::TooLarge)?;
     change_groups(tx, content, groups, (record.replication, replication))?;
-    tx.put(key::file(content), &FileRecord { replication, ..record });
+    tx.put(FILES, content, &FileRecord { replication, ..record });
     Ok(())
 }
 
@@ -141,12 +142,12 @@ fn change_groups(
     (before, after): (u8, u8),
 ) -> Result<(), MetadataError> {
     for index in (0..u32::try_from(groups).unwrap_or(u32::MAX)).map(GroupIndex) {
-        let mut group: GroupRecord = read_referred(&tx.state, &key::group(content, index))?;
+        let mut group = GROUPS.referred(&tx.state, (content, index))?;
         // The copies that stay are read again before others are deleted. Their last check may be weeks ago.
         let has_changed = after < before && group.doubt_all();
         tx.index_group((content, index), Some(&group), (before, after))?;
         if has_changed {
-            tx.put(key::group(content, index), &group);
+            tx.put(GROUPS, (content, index), &group);
         }
     }
     Ok(())

@@ -7,12 +7,13 @@
 //! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
 //! does not accept them.
 
+use super::RecordCopies;
 use super::error::MetadataError;
 use super::generation::StoreGenerations;
 use super::group::GroupRecord;
 use super::record::{FileRecord, FileState, OpenFile, ShortChunk};
+use super::tables::{FILES, GROUPS};
 use super::transaction::Transaction;
-use super::{RecordCopies, key};
 use crate::checksum::Digest;
 use crate::id::{ChunkIndex, Epoch, FileId, NodeId};
 use crate::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
@@ -138,8 +139,7 @@ pub fn take(
     }
     for report in reports {
         check_shape(report)?;
-        let own = key::group(file, report.group);
-        let mut group: GroupRecord = tx.get(&own)?.ok_or(Refusal::BadReport)?;
+        let mut group = tx.get(GROUPS, (file, report.group))?.ok_or(Refusal::BadReport)?;
         let mut is_new = false;
         for chunk in &report.chunks {
             let told = ReportedChunk::by_client(report.epoch, chunk);
@@ -195,11 +195,9 @@ pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result
 }
 
 fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) -> Result<(), MetadataError> {
-    let file_key = key::file(report.chunk.blob.file);
-    let record = tx.get::<FileRecord>(&file_key)?;
+    let record = tx.get(FILES, report.chunk.blob.file)?;
     let Some(mut record) = record.filter(|record| record.random == report.chunk.blob.random) else { return Ok(()) };
-    let group_key = key::group(report.chunk.blob.file, report.chunk.index.group());
-    let Some(mut group) = tx.get::<GroupRecord>(&group_key)? else { return Ok(()) };
+    let Some(mut group) = tx.get(GROUPS, (report.chunk.blob.file, report.chunk.index.group()))? else { return Ok(()) };
     let told = ReportedChunk::by_primary(report);
     if !told.is_of_primary(&group, reporter) {
         return Ok(());
@@ -219,7 +217,7 @@ fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) ->
         tx.put_group(report.chunk.blob.file, report.chunk.index.group(), &group, record.replication)?;
         if matches!(record.state, FileState::Open(_)) {
             note_spread(tx, &group, record.replication)?;
-            tx.put(file_key, &record);
+            tx.put(FILES, report.chunk.blob.file, &record);
         }
     }
     Ok(())

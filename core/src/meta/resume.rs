@@ -7,11 +7,11 @@
 
 use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
-use super::group::GroupRecord;
-use super::record::{FileRecord, FileState, NameClaim, OpenFile, damaged, read, read_referred};
+use super::record::{FileRecord, FileState, NameClaim, OpenFile};
+use super::tables::{FILES, GROUPS, NONCES, OPEN_UPLOADS};
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{Allocation, cluster, counters, key, replication, upload, version};
+use super::{Allocation, cluster, counters, replication, upload, version};
 use crate::id::{FileId, GroupIndex};
 use crate::limit::{LOCATE_PAGE_MAX, OPEN_UPLOADS_PER_NAME_MAX, RESUME_CANDIDATES_MAX};
 use crate::name::FileName;
@@ -42,29 +42,28 @@ pub fn enter(tx: &mut Transaction<'_>, name: &FileName, file: FileId) -> Result<
     let mut files = open_uploads(&tx.state, name)?;
     files.insert(0, file);
     files.truncate(OPEN_UPLOADS_PER_NAME_MAX);
-    tx.put(key::open_uploads(name.as_str()), &files);
+    tx.put(OPEN_UPLOADS, name.to_string(), &files);
     Ok(())
 }
 
 /// Ends an open upload: it can no longer be found by its nonce or its name. The caller changes the record of the file.
 pub fn close(tx: &mut Transaction<'_>, open: &OpenFile, file: FileId) -> Result<(), MetadataError> {
-    tx.delete(key::nonce(open.nonce));
+    tx.delete(NONCES, open.nonce);
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
     let name = &open.name;
     let mut files = open_uploads(&tx.state, name)?;
     files.retain(|listed| *listed != file);
-    let own = key::open_uploads(name.as_str());
     if files.is_empty() {
-        tx.delete(own);
+        tx.delete(OPEN_UPLOADS, name.to_string());
     } else {
-        tx.put(own, &files);
+        tx.put(OPEN_UPLOADS, name.to_string(), &files);
     }
     Ok(())
 }
 
 /// Returns the open uploads of a file name, newest first.
 fn open_uploads(view: &dyn StateReader, name: &FileName) -> Result<Vec<FileId>, StateError> {
-    Ok(read(view, &key::open_uploads(name.as_str()))?.unwrap_or_default())
+    Ok(OPEN_UPLOADS.get(view, name.to_string())?.unwrap_or_default())
 }
 
 /// Takes over the newest open upload that matches the request, if there is one. The upload gets the nonce (random id)
@@ -76,11 +75,11 @@ pub fn resume(tx: &mut Transaction<'_>, request: &ResumeUpload) -> Result<FoundU
         UploadMatch::Ours(file, record, open) => FoundUpload::Resumed(resumed(file, &record, &open)),
         UploadMatch::Fits(file, record, open, claim) => {
             let answer = resumed(file, &record, &open);
-            tx.delete(key::nonce(open.nonce));
-            tx.put(key::nonce(request.nonce), &file);
+            tx.delete(NONCES, open.nonce);
+            tx.put(NONCES, request.nonce, &file);
             let open = OpenFile { nonce: request.nonce, progress: tx.counters.time, claim, ..open };
             let attributes = request.attributes;
-            tx.put(key::file(file), &FileRecord { state: FileState::Open(open), attributes, ..record });
+            tx.put(FILES, file, &FileRecord { state: FileState::Open(open), attributes, ..record });
             FoundUpload::Resumed(answer)
         }
     })
@@ -107,7 +106,7 @@ fn resumed(file: FileId, record: &FileRecord, open: &OpenFile) -> ResumedUpload 
 /// Finds the newest open upload that matches the request.
 fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch, MetadataError> {
     let settings = cluster(view)?.ok_or(Refusal::Unavailable)?.1;
-    if let Some(file) = read::<FileId>(view, &key::nonce(request.nonce))? {
+    if let Some(file) = NONCES.get(view, request.nonce)? {
         let (record, open) = upload::find_open(view, file, request.nonce)?;
         return Ok(UploadMatch::Ours(file, record, open));
     }
@@ -116,10 +115,9 @@ fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch,
     let claim = version::claim(view, &request.name, request.replace)?;
     let mut newest = None;
     for file in open_uploads(view, &request.name)?.into_iter().take(RESUME_CANDIDATES_MAX) {
-        let own = key::file(file);
-        let record: FileRecord = read_referred(view, &own)?;
+        let record = FILES.referred(view, file)?;
         let FileState::Open(open) = record.state.clone() else {
-            return Err(damaged::<FileRecord>(&own).into());
+            return Err(FILES.damaged(file).into());
         };
         // Another client may still be appending.
         if matches!(open.claim, NameClaim::Append | NameClaim::Splice(_) | NameClaim::Edit) {
@@ -175,12 +173,11 @@ fn open_group(
     record: &FileRecord,
     generations: &mut StoreGenerations,
 ) -> Result<OpenGroup, MetadataError> {
-    let own = key::group(file, index);
-    let group: GroupRecord = read_referred(view, &own)?;
+    let group = GROUPS.referred(view, (file, index))?;
     let mut chunks = Vec::new();
     for slot in generations.safe(view, &group, record.replication)?.slots() {
-        let placement = group.placement_of(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
-        let checksum = group.checksum(slot).ok_or_else(|| damaged::<GroupRecord>(&own))?;
+        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((file, index)))?;
+        let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((file, index)))?;
         let index = index.chunk(slot);
         let length = record.chunk_length(index);
         chunks.push(RecordedChunk { index, epoch: placement.epoch, length, checksum });

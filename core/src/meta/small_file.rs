@@ -17,10 +17,11 @@
 use super::error::MetadataError;
 use super::group::{GroupRecord, PlacedNode};
 use super::record::{FileContent, FileRecord, FileState, NameClaim};
+use super::tables::FILES;
 use super::totals::ReservedIds;
 use super::transaction::Transaction;
 use super::upload::CompleteUpload;
-use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, key, replication, upload};
+use super::{Allocation, ReserveIds, StorageNodes, StoreSmallFile, replication, upload};
 use crate::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
 use crate::limit::{
     REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX, SMALL_FILE_KNOWN_MS,
@@ -100,7 +101,7 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, 
 /// has replaced its disk, [`Refusal::OutcomeUnknown`] if an earlier try may have stored the file, and the errors of a commit.
 pub fn store(tx: &mut Transaction<'_>, command: &StoreSmallFile) -> Result<FileInfo, MetadataError> {
     let StoreSmallFile { create, blob, until, nodes, chunk, edit } = command;
-    if let Some(known) = tx.get::<FileRecord>(&key::file(blob.file))? {
+    if let Some(known) = tx.get(FILES, blob.file)? {
         return upload::committed(&tx.state, blob.file, &known, create.nonce)?.ok_or(Refusal::UploadGone.into());
     }
     if tx.counters.time > until.plus(Duration::from_millis(SMALL_FILE_KNOWN_MS)) {

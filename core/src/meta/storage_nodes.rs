@@ -2,8 +2,9 @@
 
 use super::error::StateError;
 use super::record::NodeRecord;
+use super::tables::{NODES, TOKEN_SECRET};
 use super::view::{StateOverlay, StateReader};
-use super::{all_nodes, key, token_secret};
+use super::{all_nodes, token_secret};
 use crate::id::{NodeId, StoreId};
 use crate::location::{DomainKind, Domains};
 use crate::token::{StoreKey, TokenSecret};
@@ -49,9 +50,7 @@ impl StorageNodes {
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
     #[must_use]
     pub fn have_changed(state: &StateOverlay<'_>) -> bool {
-        let [table, number] = key::TOKEN_SECRET;
-        state.changes_within(&[key::NODE], &[key::NODE + 1])
-            || state.changes_within(&[table, number], &[table, number + 1])
+        NODES.is_changed_in(state) || TOKEN_SECRET.is_changed_in(state)
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.

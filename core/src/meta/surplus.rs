@@ -8,13 +8,14 @@
 //! Late messages must not count the deleted copy again. Two marks prevent this: [`GroupRecord::drop_copy`] closes the group
 //! to reports of uploads, and [`NodeRecord::drops`](super::NodeRecord::drops) makes receipts of earlier orders obsolete.
 
+use super::UncountCopies;
 use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
 use super::group::GroupRecord;
-use super::record::{FileRecord, FileState};
+use super::record::FileState;
+use super::tables::{FILES, GROUPS, NODES};
 use super::transaction::Transaction;
 use super::view::StateReader;
-use super::{UncountCopies, key};
 use crate::id::NodeId;
 use crate::limit::DROPPED_COPIES_MAX;
 use crate::quorum::keeps_spread;
@@ -64,7 +65,7 @@ pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<Drop
     }
     if !dropped.is_empty() {
         owner.drops += 1;
-        tx.put(key::node(*node), &owner);
+        tx.put(NODES, *node, &owner);
     }
     Ok(DroppedCopies { dropped, drops: owner.drops })
 }
@@ -78,11 +79,11 @@ fn drop_copy(
     alive: &BTreeSet<NodeId>,
 ) -> Result<bool, MetadataError> {
     let (blob, index, slot) = (record.chunk.blob, record.chunk.index.group(), record.chunk.index.slot());
-    let file = tx.get::<FileRecord>(&key::file(blob.file))?;
+    let file = tx.get(FILES, blob.file)?;
     let Some(file) = file.filter(|file| file.random == blob.random && is_complete(&file.state)) else {
         return Ok(false);
     };
-    let Some(mut group) = tx.get::<GroupRecord>(&key::group(blob.file, index))? else { return Ok(false) };
+    let Some(mut group) = tx.get(GROUPS, (blob.file, index))? else { return Ok(false) };
     if group.placement_of(slot).is_none_or(|placement| placement.epoch != record.epoch) {
         return Ok(false);
     }

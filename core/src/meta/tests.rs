@@ -31,6 +31,8 @@ mod surplus;
 mod upload;
 mod version;
 
+use super::table::Record;
+use super::tables::*;
 use super::*;
 use crate::checksum::Digest;
 use crate::id::{
@@ -135,13 +137,20 @@ impl Machine {
         machine
     }
 
+    /// Changes the state without a log entry.
+    pub fn tamper(&mut self, change: impl FnOnce(&mut StateOverlay<'_>)) {
+        let mut state = StateOverlay::new(&self.state);
+        change(&mut state);
+        self.state.write(state.into_changes());
+    }
+
     /// Applies the next entry. A refused entry must change only what a tick changes.
-    pub fn execute(&mut self, command: Command) -> Result<Outcome, Refusal> {
-        let entry = Entry { leadership: self.leadership, time: ClusterTime(self.now), command };
+    pub fn execute(&mut self, command: Proposal) -> Result<Outcome, Refusal> {
+        let entry = Entry::new(ClusterTime(self.now), self.leadership, Caller::Cluster, command);
         entry.check_size().unwrap();
         let change = apply(&self.state, &entry).unwrap();
         if change.outcome.is_err() {
-            let tick = Entry { leadership: self.leadership, time: entry.time, command: Tick.into() };
+            let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
             assert_eq!(change.changes, apply(&self.state, &tick).unwrap().changes, "{entry} was refused");
         }
         self.log.push(entry);
@@ -178,12 +187,16 @@ impl Machine {
 
     pub fn delete_tried_at(&mut self, request: u128, target: FileTarget, tried: u64) -> Result<FileInfo, Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(tried));
-        self.apply(DeleteFile { request, first_tried, target })
+        self.apply(RequestKey { id: request, first_tried }.of(DeleteFile { target }))
     }
 
     pub fn rename(&mut self, request: u128, from: &str, to: &str) -> Result<MovedName, Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(MoveName { replaces: false, request, first_tried, from: name(from), to: name(to) })
+        self.apply(RequestKey { id: request, first_tried }.of(MoveName {
+            replaces: false,
+            from: name(from),
+            to: name(to),
+        }))
     }
 
     /// Uploads `chunks` full chunks in one group with copies on nodes 1 and 2.
@@ -223,18 +236,16 @@ impl Machine {
 
     pub fn make_directory(&mut self, request: u128, text: &str) -> Result<(), Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(MakeDirectory {
+        self.apply(RequestKey { id: request, first_tried }.of(MakeDirectory {
             is_exclusive: false,
-            request,
-            first_tried,
             name: name(text),
             attributes: WallTime(7).into(),
-        })
+        }))
     }
 
     pub fn remove_directory(&mut self, request: u128, text: &str, when_empty: bool) -> Result<(), Refusal> {
         let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(RemoveDirectory { request, first_tried, name: name(text), when_empty })
+        self.apply(RequestKey { id: request, first_tried }.of(RemoveDirectory { name: name(text), when_empty }))
     }
 
     /// Committed files, their bytes, open uploads and storage nodes.

@@ -27,32 +27,21 @@ pub struct Counters {
     pub storage_nodes: u64,
     /// Number of zones, racks and hosts that these nodes are in.
     pub domains: [usize; 3],
-    /// Number of administrative requests whose results are kept for retries.
-    pub requests: u64,
     /// Total size of the kept request results in bytes, with their keys.
     pub request_bytes: u64,
-    /// The number of the oldest request with a kept result. The next requests have the next numbers.
-    pub first_request: u64,
-    /// When the oldest request with a kept result was executed, in cluster time. Only valid if a result is kept.
-    pub oldest_request: ClusterTime,
-    /// Results of administrative requests that were executed before this cluster time may no longer be kept. A retry of
+    /// When the oldest request with a kept result was executed, in cluster time. Absent if none is kept.
+    pub oldest_request: Option<ClusterTime>,
+    /// Results of requests that were executed before this cluster time may no longer be kept. A retry of
     /// such a request is refused.
     pub forgotten_before: ClusterTime,
-    /// The number that the next receipt (result of a repair order) gets.
-    pub next_receipt: u64,
     /// Number of copies that repair has made.
     pub copies_made: u64,
     /// Number of receipts (results of repair orders) that were ignored because they were obsolete.
     pub receipts_passed_over: u64,
     /// No file version that is still recorded lost its name before this cluster time.
     pub first_unused: ClusterTime,
-    /// The number of the first row in the list of freed content. All storage nodes have deleted the chunks of earlier
-    /// ones.
-    pub first_freed: u64,
     /// The groups of freed content before this number are deleted, so that storage nodes can delete the chunks.
     pub next_deletable: u64,
-    /// The number that the next freed content gets.
-    pub next_freed: u64,
     /// Total size of the deleted and replaced file versions that are still recorded, in bytes.
     pub removed_bytes: u64,
     /// Total size of the freed content whose chunks may still exist, in bytes, without replication.
@@ -62,8 +51,6 @@ pub struct Counters {
     pub losses: u64,
     /// Ids of file versions that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,
-    /// The number of the next event.
-    pub next_event: u64,
 }
 
 /// File ids that a metadata leader has reserved for small files. Storage nodes may have chunks of files with these ids
@@ -101,23 +88,17 @@ impl Default for Counters {
             open_uploads: 0,
             storage_nodes: 0,
             domains: [0; 3],
-            requests: 0,
             request_bytes: 0,
-            first_request: 0,
-            oldest_request: ClusterTime::default(),
+            oldest_request: None,
             forgotten_before: ClusterTime::default(),
-            next_receipt: 0,
             copies_made: 0,
             receipts_passed_over: 0,
             first_unused: ClusterTime::default(),
-            first_freed: 0,
             next_deletable: 0,
-            next_freed: 0,
             removed_bytes: 0,
             freed_bytes: 0,
             losses: 0,
             reserved: Vec::new(),
-            next_event: 0,
         }
     }
 }

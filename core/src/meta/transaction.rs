@@ -2,9 +2,11 @@
 
 use super::error::{MetadataError, StateError};
 use super::group::GroupRecord;
-use super::record::{ClusterRecord, Counters, NodeRecord, Record, read};
+use super::group_index::GroupEntries;
+use super::record::{ClusterRecord, Counters, NodeRecord};
+use super::table::{Key, Record, Table};
+use super::tables::{CLUSTER, COUNTERS, GROUPS, NODES, UNUSED};
 use super::view::{Changes, StateOverlay, StateReader};
-use super::{group_index, key};
 use crate::id::{DirectoryId, FileId, GroupIndex, Incarnation, NodeId};
 use crate::refusal::Refusal;
 use crate::repair::GroupId;
@@ -24,7 +26,7 @@ pub struct Transaction<'v> {
 impl<'v> Transaction<'v> {
     /// Starts a transaction on the metadata state.
     pub fn open(view: &'v dyn StateReader) -> Result<Transaction<'v>, StateError> {
-        let stored: Counters = read(view, &key::COUNTERS)?.unwrap_or_default();
+        let stored: Counters = COUNTERS.get(view, ())?.unwrap_or_default();
         Ok(Transaction { state: StateOverlay::new(view), counters: stored.clone(), stored })
     }
 
@@ -33,19 +35,17 @@ impl<'v> Transaction<'v> {
         self.counters.time = self.counters.time.max(time);
     }
 
-    /// Returns the record at a key, or `None` if the key does not exist.
-    pub fn get<R: Record>(&self, key: &[u8]) -> Result<Option<R>, MetadataError> {
-        Ok(read(&self.state, key)?)
+    /// Returns the record with this key, if there is one.
+    pub fn get<K: Key, V: Record>(&self, table: Table<K, V>, key: K) -> Result<Option<V>, MetadataError> {
+        Ok(table.get(&self.state, key)?)
     }
 
-    /// Writes the record at a key.
-    pub fn put<R: Record>(&mut self, key: Vec<u8>, record: &R) {
-        self.state.put(key, record.to_bytes());
+    pub fn put<K: Key, V: Record>(&mut self, table: Table<K, V>, key: K, record: &V) {
+        table.put(&mut self.state, key, record);
     }
 
-    /// Deletes the record at a key.
-    pub fn delete(&mut self, key: Vec<u8>) {
-        self.state.delete(key);
+    pub fn delete<K: Key, V: Record>(&mut self, table: Table<K, V>, key: K) {
+        table.delete(&mut self.state, key);
     }
 
     /// Writes the record of a group of chunks, and updates the indexes of groups. No group may be written without
@@ -58,7 +58,7 @@ impl<'v> Transaction<'v> {
         replication: u8,
     ) -> Result<(), MetadataError> {
         self.index_group((file, index), Some(group), (replication, replication))?;
-        self.put(key::group(file, index), group);
+        self.put(GROUPS, (file, index), group);
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl<'v> Transaction<'v> {
     /// `replication` is the number of copies that each chunk of the file should have.
     pub fn delete_group(&mut self, file: FileId, index: GroupIndex, replication: u8) -> Result<(), MetadataError> {
         self.index_group((file, index), None, (replication, replication))?;
-        self.delete(key::group(file, index));
+        self.delete(GROUPS, (file, index));
         Ok(())
     }
 
@@ -78,28 +78,20 @@ impl<'v> Transaction<'v> {
         group: Option<&GroupRecord>,
         (before, after): (u8, u8),
     ) -> Result<(), MetadataError> {
-        let known = self.get::<GroupRecord>(&key::group(place.0, place.1))?;
-        let entries = |group: Option<&GroupRecord>, replication| {
-            group.map_or(Vec::new(), |group| group_index::entries(place, group, replication))
-        };
-        let (old, new) = (entries(known.as_ref(), before), entries(group, after));
-        for entry in old.iter().filter(|entry| !new.contains(entry)) {
-            self.delete(entry.clone());
-        }
-        for entry in new.into_iter().filter(|entry| !old.contains(entry)) {
-            self.put(entry, &());
-        }
+        let known = self.get(GROUPS, place)?;
+        let (old, new) = (GroupEntries::of(place, known.as_ref(), before), GroupEntries::of(place, group, after));
+        old.replace_by(&new, &mut self.state);
         Ok(())
     }
 
     /// Returns the id and the settings of the cluster. Fails if the cluster is not initialised.
     pub fn cluster(&self) -> Result<ClusterRecord, MetadataError> {
-        self.get(&key::CLUSTER)?.ok_or(Refusal::Unavailable.into())
+        self.get(CLUSTER, ())?.ok_or(Refusal::Unavailable.into())
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.
     pub fn node(&self, node: NodeId) -> Result<Option<NodeRecord>, MetadataError> {
-        self.get(&key::node(node))
+        self.get(NODES, node)
     }
 
     /// Returns the record of the node that sends a report. Fails if a newer process of this node has registered.
@@ -110,7 +102,7 @@ impl<'v> Transaction<'v> {
 
     /// Records that a file version has no name any more. Its space can be freed later.
     pub fn release(&mut self, file: FileId) {
-        self.put(key::unused(self.counters.time, file), &());
+        self.put(UNUSED, (self.counters.time, file), &());
     }
 
     /// Returns an unused id for a new file version.
@@ -135,7 +127,7 @@ impl<'v> Transaction<'v> {
     /// Returns all changes of the transaction, in key order.
     pub fn into_changes(mut self) -> Changes {
         if self.counters != self.stored {
-            self.state.put(key::COUNTERS.to_vec(), self.counters.to_bytes());
+            COUNTERS.put(&mut self.state, (), &self.counters);
         }
         self.state.into_changes()
     }

@@ -2,8 +2,9 @@
 //! user has created them.
 
 use super::error::{MetadataError, StateError};
-use super::key;
-use super::record::{DirectoryRecord, damaged, read, read_referred};
+use super::record::{CommittedFile, DirectoryRecord, EntryTarget, FileRecord};
+use super::table::RowScan;
+use super::tables::{DIRECTORIES, ENTRIES, FILES};
 use super::transaction::Transaction;
 use super::view::StateReader;
 use crate::id::{DirectoryId, FileId};
@@ -11,10 +12,22 @@ use crate::limit::NAME_BYTES_MAX;
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{ExtendedAttributes, FileAttributes};
+use std::ops::Bound;
+
+/// Returns the record of a file version that must have a name, and the details of the committed file.
+pub fn read_named(view: &dyn StateReader, file: FileId) -> Result<(FileRecord, CommittedFile), StateError> {
+    let record = FILES.referred(view, file)?;
+    let committed = record.committed().ok_or_else(|| FILES.damaged(file))?.clone();
+    Ok((record, committed))
+}
 
 /// Returns the file with this name in the directory `parent`, if there is one.
 fn file_in(view: &dyn StateReader, parent: DirectoryId, component: &str) -> Result<Option<FileId>, StateError> {
-    read(view, &key::file_entry(parent, component))
+    match ENTRIES.get(view, file_key(parent, component))? {
+        Some(EntryTarget::Directory(_)) => Err(ENTRIES.damaged(file_key(parent, component)).into()),
+        Some(EntryTarget::File(file)) => Ok(Some(file)),
+        None => Ok(None),
+    }
 }
 
 /// Returns the directory with this name in the directory `parent`, if there is one.
@@ -23,7 +36,11 @@ pub fn directory_in(
     parent: DirectoryId,
     component: &str,
 ) -> Result<Option<DirectoryId>, StateError> {
-    read(view, &key::directory_entry(parent, component))
+    match ENTRIES.get(view, directory_key(parent, component))? {
+        Some(EntryTarget::File(_)) => Err(ENTRIES.damaged(directory_key(parent, component)).into()),
+        Some(EntryTarget::Directory(directory)) => Ok(Some(directory)),
+        None => Ok(None),
+    }
 }
 
 /// Returns the directory with this path, if it exists. The path is empty for the root, or ends with a slash.
@@ -92,11 +109,10 @@ pub fn occupant(view: &dyn StateReader, name: &FileName) -> Result<Option<FileId
 /// the file replaces it.
 pub fn link(tx: &mut Transaction<'_>, name: &FileName, file: FileId) -> Result<DirectoryId, MetadataError> {
     let parent = enter(tx, name, name.as_str().len())?;
-    let entry = key::file_entry(parent, name.base());
-    if tx.get::<FileId>(&entry)?.is_none() {
+    if file_in(&tx.state, parent, name.base())?.is_none() {
         add_entry(tx, parent)?;
     }
-    tx.put(entry, &file);
+    tx.put(ENTRIES, file_key(parent, name.base()), &EntryTarget::File(file));
     Ok(parent)
 }
 
@@ -110,9 +126,9 @@ pub fn link_directory(
 ) -> Result<(), MetadataError> {
     let parent = enter(tx, name, name.as_str().len() + 1 + usize::from(record.longest))?;
     add_entry(tx, parent)?;
-    tx.put(key::directory_entry(parent, name.base()), &directory);
+    tx.put(ENTRIES, directory_key(parent, name.base()), &EntryTarget::Directory(directory));
     let record = DirectoryRecord { parent, component: name.base().to_owned(), ..record };
-    tx.put(key::directory(directory), &record);
+    tx.put(DIRECTORIES, directory, &record);
     Ok(())
 }
 
@@ -126,13 +142,11 @@ fn enter(tx: &mut Transaction<'_>, name: &FileName, bytes: usize) -> Result<Dire
     for component in components {
         below = below.saturating_sub(component.len() + 1);
         let longest = u16::try_from(below).unwrap_or(u16::MAX);
-        let entry = key::directory_entry(parent, component);
-        parent = match tx.get(&entry)? {
+        parent = match directory_in(&tx.state, parent, component)? {
             Some(directory) => {
-                let own = key::directory(directory);
-                let record: DirectoryRecord = read_referred(&tx.state, &own)?;
+                let record = DIRECTORIES.referred(&tx.state, directory)?;
                 if record.longest < longest {
-                    tx.put(own, &DirectoryRecord { longest, ..record });
+                    tx.put(DIRECTORIES, directory, &DirectoryRecord { longest, ..record });
                 }
                 directory
             }
@@ -161,7 +175,7 @@ fn add_directory(
 ) -> Result<DirectoryId, MetadataError> {
     let directory = tx.draw_directory();
     add_entry(tx, parent)?;
-    tx.put(key::directory_entry(parent, component), &directory);
+    tx.put(ENTRIES, directory_key(parent, component), &EntryTarget::Directory(directory));
     let record = DirectoryRecord {
         parent,
         component: component.to_owned(),
@@ -171,30 +185,29 @@ fn add_directory(
         replication: None,
         extended: ExtendedAttributes::default(),
     };
-    tx.put(key::directory(directory), &record);
+    tx.put(DIRECTORIES, directory, &record);
     Ok(directory)
 }
 
 /// Counts a new entry of a directory. The root has no record and no count, because it is never deleted.
 fn add_entry(tx: &mut Transaction<'_>, directory: DirectoryId) -> Result<(), MetadataError> {
     if directory != DirectoryId::ROOT {
-        let own = key::directory(directory);
-        let record: DirectoryRecord = read_referred(&tx.state, &own)?;
-        tx.put(own, &DirectoryRecord { entries: record.entries + 1, ..record });
+        let record = DIRECTORIES.referred(&tx.state, directory)?;
+        tx.put(DIRECTORIES, directory, &DirectoryRecord { entries: record.entries + 1, ..record });
     }
     Ok(())
 }
 
 /// Removes the name of a file, and deletes the directories that are then empty.
 pub fn unlink(tx: &mut Transaction<'_>, directory: DirectoryId, component: &str) -> Result<(), MetadataError> {
-    tx.delete(key::file_entry(directory, component));
+    tx.delete(ENTRIES, file_key(directory, component));
     remove_entry(tx, directory)
 }
 
 /// Removes the name of a directory, and deletes the parent directories that are then empty. The record of the directory
 /// itself stays.
 pub fn unlink_directory(tx: &mut Transaction<'_>, parent: DirectoryId, component: &str) -> Result<(), MetadataError> {
-    tx.delete(key::directory_entry(parent, component));
+    tx.delete(ENTRIES, directory_key(parent, component));
     remove_entry(tx, parent)
 }
 
@@ -202,15 +215,14 @@ pub fn unlink_directory(tx: &mut Transaction<'_>, parent: DirectoryId, component
 /// parent in the same way, and so on.
 fn remove_entry(tx: &mut Transaction<'_>, mut directory: DirectoryId) -> Result<(), MetadataError> {
     while directory != DirectoryId::ROOT {
-        let own = key::directory(directory);
-        let record: DirectoryRecord = read_referred(&tx.state, &own)?;
-        let entries = record.entries.checked_sub(1).ok_or_else(|| damaged::<DirectoryRecord>(&own))?;
+        let record = DIRECTORIES.referred(&tx.state, directory)?;
+        let entries = record.entries.checked_sub(1).ok_or_else(|| DIRECTORIES.damaged(directory))?;
         if entries > 0 || record.kept.is_some() {
-            tx.put(own, &DirectoryRecord { entries, ..record });
+            tx.put(DIRECTORIES, directory, &DirectoryRecord { entries, ..record });
             break;
         }
-        tx.delete(own);
-        tx.delete(key::directory_entry(record.parent, &record.component));
+        tx.delete(DIRECTORIES, directory);
+        tx.delete(ENTRIES, directory_key(record.parent, &record.component));
         directory = record.parent;
     }
     Ok(())
@@ -220,13 +232,26 @@ fn remove_entry(tx: &mut Transaction<'_>, mut directory: DirectoryId) -> Result<
 pub fn name(view: &dyn StateReader, mut directory: DirectoryId, component: &str) -> Result<FileName, StateError> {
     let mut text = component.to_owned();
     while directory != DirectoryId::ROOT {
-        let own = key::directory(directory);
-        let record: DirectoryRecord = read_referred(view, &own)?;
+        let record = DIRECTORIES.referred(view, directory)?;
         text = format!("{}/{text}", record.component);
         if text.len() > NAME_BYTES_MAX {
-            return Err(damaged::<DirectoryRecord>(&own).into());
+            return Err(DIRECTORIES.damaged(directory).into());
         }
         directory = record.parent;
     }
-    FileName::new(text).map_err(|_| damaged::<DirectoryRecord>(&key::directory(directory)).into())
+    FileName::new(text).map_err(|_| DIRECTORIES.damaged(directory).into())
+}
+
+/// Starts to read the entries of a directory at a name. The name of a directory ends with a slash.
+pub fn entries_from(directory: DirectoryId, start: Bound<String>) -> RowScan<(DirectoryId, String), EntryTarget> {
+    let next = directory.0.checked_add(1).map(|next| (DirectoryId(next), String::new()));
+    ENTRIES.range((start.map(|name| (directory, name)), next.map_or(Bound::Unbounded, Bound::Excluded))).scan()
+}
+
+fn file_key(parent: DirectoryId, component: &str) -> (DirectoryId, String) {
+    (parent, component.to_owned())
+}
+
+fn directory_key(parent: DirectoryId, component: &str) -> (DirectoryId, String) {
+    (parent, format!("{component}/"))
 }

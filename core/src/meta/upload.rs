@@ -5,13 +5,14 @@ use super::error::{MetadataError, StateError};
 use super::generation::StoreGenerations;
 use super::group::{GroupRecord, PlacedNode};
 use super::record::{
-    CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, NameClaim, OpenFile, group_count, read,
-    read_named, read_referred,
+    CommittedFile, ExtentRecord, FileContent, FileRecord, FileState, NameClaim, OpenFile, group_count,
 };
+use super::tables::{FILES, GROUPS, NONCES};
 use super::transaction::Transaction;
+use super::tree::read_named;
 use super::view::StateReader;
 use super::{
-    Allocation, CreateUpload, CreatedUpload, PlaceGroup, edit, key, quorum, removal, report, resume, tree, version,
+    Allocation, CreateUpload, CreatedUpload, PlaceGroup, edit, quorum, removal, report, resume, tree, version,
 };
 use super::{extent, replication};
 use crate::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
@@ -68,8 +69,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     if let Some(group) = &group {
         tx.put_group(file, GroupIndex(0), group, replication)?;
     }
-    tx.put(key::file(file), &record);
-    tx.put(key::nonce(request.nonce), &file);
+    tx.put(FILES, file, &record);
+    tx.put(NONCES, request.nonce, &file);
     resume::enter(tx, &request.name, file)?;
     tx.counters.open_uploads += 1;
     Ok(CreatedUpload { file, replication, first_group })
@@ -87,16 +88,16 @@ pub fn copies_of_upload(
         && matches!(request.replace, Replace::Append | Replace::Splice(_) | Replace::Edit)
         && let Some(present) = tree::find(view, &request.name)?
     {
-        return Ok(read_referred::<FileRecord>(view, &key::file(present))?.asked_replication);
+        return Ok(FILES.referred(view, present)?.asked_replication);
     }
     replication::of_new_file(view, &request.name, request.replication, settings, storage_nodes)
 }
 
 /// Returns the open upload with this nonce (random id), if there is one.
 pub fn created(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<CreatedUpload>, StateError> {
-    let Some(file) = read::<FileId>(view, &key::nonce(nonce))? else { return Ok(None) };
-    let record: FileRecord = read_referred(view, &key::file(file))?;
-    let group: Option<GroupRecord> = read(view, &key::group(file, GroupIndex(0)))?;
+    let Some(file) = NONCES.get(view, nonce)? else { return Ok(None) };
+    let record = FILES.referred(view, file)?;
+    let group = GROUPS.get(view, (file, GroupIndex(0)))?;
     let first_group = group.map(|group| allocation(view, (file, &record), GroupIndex(0), &group)).transpose()?;
     Ok(Some(CreatedUpload { file, replication: record.replication, first_group }))
 }
@@ -127,7 +128,7 @@ pub fn allocate(tx: &mut Transaction<'_>, command: &PlaceGroup) -> Result<Alloca
         }
     };
     let allocation = allocation(&tx.state, (request.file, &record), request.group, &group)?;
-    tx.put(key::file(request.file), &FileRecord { state: FileState::Open(open), ..record });
+    tx.put(FILES, request.file, &FileRecord { state: FileState::Open(open), ..record });
     Ok(allocation)
 }
 
@@ -139,7 +140,7 @@ pub fn check_wanted(
     open: &OpenFile,
 ) -> Result<Option<GroupRecord>, MetadataError> {
     if request.group.0 < open.groups {
-        let group: GroupRecord = read_referred(view, &key::group(request.file, request.group))?;
+        let group = GROUPS.referred(view, (request.file, request.group))?;
         let next = group.current().epoch.0.checked_add(1);
         let can_come = request.epoch <= group.current().epoch || Some(request.epoch.0) == next;
         return if can_come { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
@@ -154,7 +155,7 @@ pub fn check_wanted(
 /// Commits an upload, which makes the file visible. The file takes the place of the version that it replaces, if any.
 pub fn commit(tx: &mut Transaction<'_>, request: &CommitFile) -> Result<FileInfo, MetadataError> {
     // The record is gone if the upload has expired, but also if the file was committed, deleted and freed.
-    let known = tx.get::<FileRecord>(&key::file(request.file))?.ok_or(Refusal::OutcomeUnknown)?;
+    let known = tx.get(FILES, request.file)?.ok_or(Refusal::OutcomeUnknown)?;
     if let Some(committed) = committed(&tx.state, request.file, &known, request.nonce)? {
         return Ok(committed);
     }
@@ -284,7 +285,7 @@ pub fn publish(
     let component = name.base().to_owned();
     let state = FileState::Committed(CommittedFile { directory, component, size, nonce });
     let record = FileRecord { state, ..record };
-    tx.put(key::file(file), &record);
+    tx.put(FILES, file, &record);
     tx.counters.files += 1;
     tx.counters.file_bytes = tx.counters.file_bytes.saturating_add(size);
     Ok(record.info(file, name, size))
@@ -314,7 +315,7 @@ fn check_copies(
 ) -> Result<(), MetadataError> {
     let (mut generations, mut chunks) = (StoreGenerations::default(), 0);
     for index in 0..open.groups {
-        let group: GroupRecord = read_referred(view, &key::group(file, GroupIndex(index)))?;
+        let group = GROUPS.referred(view, (file, GroupIndex(index)))?;
         if generations.is_confined(view, &group, record.replication)? {
             return Err(Refusal::CopiesConfined.into());
         }
@@ -335,7 +336,7 @@ pub fn find_open(
     file: FileId,
     nonce: UploadNonce,
 ) -> Result<(FileRecord, OpenFile), MetadataError> {
-    let record: FileRecord = read(view, &key::file(file))?.ok_or(Refusal::UploadGone)?;
+    let record = FILES.get(view, file)?.ok_or(Refusal::UploadGone)?;
     match &record.state {
         FileState::Open(open) if open.nonce == nonce => {
             let open = open.clone();

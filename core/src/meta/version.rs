@@ -8,9 +8,11 @@
 //! A replaced version is kept for a while, like a deleted file ([`super::removal`]).
 
 use super::error::MetadataError;
-use super::record::{FileRecord, NameClaim, read_named, read_referred};
+use super::record::NameClaim;
+use super::tables::FILES;
+use super::tree;
+use super::tree::read_named;
 use super::view::StateReader;
-use super::{key, tree};
 use crate::id::FileId;
 use crate::name::FileName;
 use crate::refusal::Refusal;
@@ -46,7 +48,7 @@ pub fn claim(view: &dyn StateReader, name: &FileName, replace: Replace) -> Resul
 }
 
 fn is_link(view: &dyn StateReader, file: FileId) -> Result<bool, MetadataError> {
-    Ok(read_referred::<FileRecord>(view, &key::file(file))?.attributes.is_link)
+    Ok(FILES.referred(view, file)?.attributes.is_link)
 }
 
 /// Returns the size of a file that has a name.

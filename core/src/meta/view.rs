@@ -125,18 +125,6 @@ fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
 }
 
-/// Returns the first `limit` pairs whose keys start with the byte `table`. If `after` is given, starts after this key.
-pub(super) fn scan_table(
-    view: &dyn StateReader,
-    table: u8,
-    after: Option<Vec<u8>>,
-    limit: usize,
-) -> Result<Pairs, StateError> {
-    let first = [table];
-    let start = after.as_deref().map_or(Bound::Included(&first[..]), Bound::Excluded);
-    view.scan(start, Bound::Excluded(&[table + 1]), limit)
-}
-
 /// Returns true if no key can be between the two bounds.
 pub(super) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {

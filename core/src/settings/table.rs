@@ -296,3 +296,24 @@ impl ClusterSettings {
         Ok(())
     }
 }
+
+/// Lists all settings. A stored list then does not depend on the defaults of the build that reads it.
+impl From<ClusterSettings> for Vec<(u16, u64)> {
+    fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
+        CLUSTER_SETTINGS.iter().map(|setting| (setting.key as u16, settings.get(setting.key))).collect()
+    }
+}
+
+impl TryFrom<Vec<(u16, u64)>> for ClusterSettings {
+    type Error = InvalidSettings;
+
+    fn try_from(list: Vec<(u16, u64)>) -> Result<ClusterSettings, InvalidSettings> {
+        let mut settings = ClusterSettings::default();
+        for (number, value) in list {
+            if let Some(setting) = CLUSTER_SETTINGS.get(usize::from(number)) {
+                settings.set(setting.key, value)?;
+            }
+        }
+        Ok(settings)
+    }
+}

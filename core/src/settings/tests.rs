@@ -128,3 +128,12 @@ fn times_parse_their_own_text_form() {
 fn a_quorum_is_a_majority() {
     assert_eq!([1, 2, 3, 4, 5].map(write_quorum), [1, 2, 2, 3, 3]);
 }
+
+#[test]
+fn a_list_from_another_build_has_defaults_for_absent_settings_and_loses_unknown_ones() {
+    use crate::wire::{decode, encode};
+    let changed = ClusterSettings { dead_after_ms: 77_000, ..ClusterSettings::default() };
+    assert_eq!(decode(&encode(&changed)).ok(), Some(changed.clone()));
+    assert_eq!(decode(&encode(&vec![(3_u16, 77_000_u64), (999, 5)])).ok(), Some(changed));
+    assert!(decode::<ClusterSettings>(&encode(&vec![(0_u16, 256_u64)])).is_err());
+}

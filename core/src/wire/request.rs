@@ -21,49 +21,49 @@ crate::requests! {
     /// Requests about files, directories and the cluster. Every metadata node serves `who_leads` and
     /// `forward_request`, and the metadata leader serves all others. A forwarded request gets its usual reply.
     pub NAMESPACE: Namespace {
-        1  create_file     CreateFile     => CreatedFile       [Client, Metadata];
-        2  allocate_group  AllocateGroup  => GroupPlacement    [Client, Metadata];
-        3  commit_file     CommitFile     => FileInfo          [Client, Metadata];
-        4  stat_file       StatFile       => FileInfo          [Client, Metadata];
-        5  list_files      ListFiles      => EntryPage         [Client, Metadata];
-        6  locate_groups   LocateGroups   => GroupPage         [Client, Metadata];
-        7  delete_file     DeleteFile     => FileInfo          [Client, Metadata];
-        8  who_leads       WhoLeads       => Leadership        [Client, Metadata, Storage];
-        9  list_nodes      ListNodes      => NodePage          [Client, Metadata];
-        10 cluster_status  ClusterStatus  => ClusterSummary    [Client, Metadata];
-        11 move_name       MoveName       => MovedName         [Client, Metadata];
-        12 show_settings   ShowSettings   => ClusterSettings   [Client, Metadata];
-        13 change_settings ChangeSettings => ClusterSettings   [Admin, Metadata];
-        14 resume_upload   ResumeUpload   => FoundUpload       [Client, Metadata];
-        15 locate_upload   LocateUpload   => UploadPage        [Client, Metadata];
-        16 list_level      ListLevel      => EntryPage         [Client, Metadata];
-        17 list_uploads    ListUploads    => UploadList        [Client, Metadata];
-        18 node_history    NodeHistory    => NodeHealthHistory [Client, Metadata];
-        19 show_time       ShowTime       => ClusterTime       [Client, Metadata];
-        20 add_node        AddMetadataNode    => ()            [Admin, Metadata];
-        21 remove_node     RemoveMetadataNode => ()            [Admin, Metadata];
-        22 forward_request ForwardRequest => ()                [Client];
-        23 serve_forwarded ServeForwarded => ()                [Metadata];
-        24 read_backup     ReadBackup     => BackupPage        [Client, Metadata, Storage];
-        25 make_directory  MakeDirectory   => ()               [Client, Metadata];
-        26 remove_directory RemoveDirectory => ()              [Client, Metadata];
-        27 copy_file       CopyFile        => FileInfo         [Client, Metadata];
-        28 list_extents    ListExtents     => ExtentList       [Client, Metadata];
-        29 list_deleted    ListDeleted     => DeletedPage      [Client, Metadata];
-        30 delete_files    DeleteFiles     => Vec<FileId>      [Client, Metadata];
-        31 prepare_file    PrepareFile     => PreparedFile     [Client, Metadata];
-        32 store_file      StoreFile       => FileInfo         [Client, Metadata];
-        33 set_node_mode   SetNodeMode     => ()               [Admin, Metadata];
-        34 count_copies    CountCopies     => CountedCopies    [Client, Metadata];
-        35 open_file       OpenFile        => OpenedFile       [Client, Metadata];
-        36 set_replication SetReplication  => Replication      [Client, Metadata];
-        37 show_replication ShowReplication => Replication     [Client, Metadata];
-        38 list_events     ListEvents      => Vec<(u64, Event)> [Client, Metadata];
-        39 find_receipts   FindReceipts    => FoundReceipts    [Client, Metadata];
-        40 explain_chunks  ExplainChunks   => ExplainedChunks  [Client, Metadata];
-        41 find_entry      FindEntry       => Option<ListEntry> [Client, Metadata];
-        42 set_attributes  SetAttributes   => ()               [Client, Metadata];
-        43 discard_unknown DiscardUnknown  => ()               [Admin, Metadata];
+        1  create_file      CreateFile               => CreatedFile       [Client, Metadata];
+        2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata];
+        3  commit_file      CommitFile               => FileInfo          [Client, Metadata];
+        4  stat_file        StatFile                 => FileInfo          [Client, Metadata];
+        5  list_files       ListFiles                => EntryPage         [Client, Metadata];
+        6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata];
+        7  delete_file      Once<DeleteFile>         => FileInfo          [Client, Metadata];
+        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage];
+        9  list_nodes       ListNodes                => NodePage          [Client, Metadata];
+        10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata];
+        11 move_name        Once<MoveName>           => MovedName         [Client, Metadata];
+        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata];
+        13 change_settings  Once<ChangeSettings>     => ClusterSettings   [Admin, Metadata];
+        14 resume_upload    ResumeUpload             => FoundUpload       [Client, Metadata];
+        15 locate_upload    LocateUpload             => UploadPage        [Client, Metadata];
+        16 list_level       ListLevel                => EntryPage         [Client, Metadata];
+        17 list_uploads     ListUploads              => UploadList        [Client, Metadata];
+        18 node_history     NodeHistory              => NodeHealthHistory [Client, Metadata];
+        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata];
+        20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata];
+        21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata];
+        22 forward_request  ForwardRequest           => ()                [Client];
+        23 serve_forwarded  ServeForwarded           => ()                [Metadata];
+        24 read_backup      ReadBackup               => BackupPage        [Client, Metadata, Storage];
+        25 make_directory   Once<MakeDirectory>      => ()                [Client, Metadata];
+        26 remove_directory Once<RemoveDirectory>    => ()                [Client, Metadata];
+        27 copy_file        Once<CopyFile>           => FileInfo          [Client, Metadata];
+        28 list_extents     ListExtents              => ExtentList        [Client, Metadata];
+        29 list_deleted     ListDeleted              => DeletedPage       [Client, Metadata];
+        30 delete_files     Once<DeleteFiles>        => Vec<FileId>       [Client, Metadata];
+        31 prepare_file     PrepareFile              => PreparedFile      [Client, Metadata];
+        32 store_file       StoreFile                => FileInfo          [Client, Metadata];
+        33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata];
+        34 count_copies     CountCopies              => CountedCopies     [Client, Metadata];
+        35 open_file        OpenFile                 => OpenedFile        [Client, Metadata];
+        36 set_replication  Once<SetReplication>     => Replication       [Client, Metadata];
+        37 show_replication ShowReplication          => Replication       [Client, Metadata];
+        38 list_events      ListEvents               => Vec<(u64, Event)> [Client, Metadata];
+        39 find_receipts    FindReceipts             => FoundReceipts     [Client, Metadata];
+        40 explain_chunks   ExplainChunks            => ExplainedChunks   [Client, Metadata];
+        41 find_entry       FindEntry                => Option<ListEntry> [Client, Metadata];
+        42 set_attributes   Once<SetAttributes>      => ()                [Client, Metadata];
+        43 discard_unknown  DiscardUnknown           => ()                [Admin, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -152,7 +152,7 @@ impl RequestTable {
 #[macro_export]
 macro_rules! requests {
     ($($(#[$doc:meta])* $visibility:vis $table:ident: $service:ident {
-        $($method:literal $name:ident $request:ident => $reply:ty [$($role:ident),+];)+
+        $($method:literal $name:ident $request:ty => $reply:ty [$($role:ident),+];)+
     })+) => {$(
         $(#[$doc])*
         $visibility const $table: &$crate::wire::RequestTable = &$crate::wire::RequestTable {
@@ -171,9 +171,9 @@ macro_rules! requests {
         })+
 
         const _: () = {
-            #[allow(dead_code, reason = "two variants with the same number are a compile error")]
+            #[allow(dead_code, non_camel_case_types, reason = "two variants with the same number are a compile error")]
             #[repr(u8)]
-            enum DistinctNumbers { $($request = $method),+ }
+            enum DistinctNumbers { $($name = $method),+ }
         };
     )+};
 }

@@ -20,7 +20,7 @@ use super::state::{LogProgress, MemberProgress, RaftState};
 use super::writer::LogWriter;
 use super::{RaftFailure, StateView, backup};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::meta::{HistoryProgress, LogCommand, MetadataError, StateReader, StorageNodes};
+use dfs_core::meta::{Caller, HistoryProgress, LogCommand, MetadataError, StateReader, StorageNodes};
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -70,7 +70,15 @@ impl RaftHandle {
     /// The refusal of the command. [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`]
     /// without a quorum; the command may still be applied later.
     pub async fn write<C: LogCommand>(&self, command: C) -> Result<C::Outcome, Refusal> {
-        self.writer.write(command).await
+        self.writer.write(Caller::Cluster, command).await
+    }
+
+    /// Like [`RaftHandle::write`], for a command that a client has asked for.
+    ///
+    /// # Errors
+    /// Those of [`RaftHandle::write`].
+    pub async fn write_for<C: LogCommand>(&self, caller: &Caller, command: C) -> Result<C::Outcome, Refusal> {
+        self.writer.write(caller.clone(), command).await
     }
 
     /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.

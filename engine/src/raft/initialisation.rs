@@ -7,7 +7,7 @@ use super::types::{Member, MemberId};
 use super::wire::Introduction;
 use super::writer::LogWriter;
 use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::meta::Initialise;
+use dfs_core::meta::{Caller, Initialise};
 use dfs_core::settings::{ClusterSettings, InvalidSettings};
 use dfs_core::token::TokenSecret;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -113,7 +113,7 @@ impl Initialisation<'_> {
             if state.cluster.is_some() {
                 return Err(InitialiseError::AlreadyInitialised);
             }
-            match self.writer.write(command.clone()).await {
+            match self.writer.write(Caller::Cluster, command.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(refusal) if refusal.is_retryable() => sleep(Duration::from_millis(50)).await,
                 // The command is refused only if another cluster was created meanwhile.

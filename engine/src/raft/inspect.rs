@@ -10,7 +10,7 @@ use crate::disk::Disk;
 use crate::key_value::{self, KeyValueError, KeyValueView};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeId;
-use dfs_core::meta::Command;
+use dfs_core::meta::Entry;
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::io;
@@ -107,19 +107,19 @@ pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
     })
 }
 
-/// Reads the commands in the Raft log in a data directory, from index `first` on.
+/// Reads the entries with commands in the Raft log in a data directory, from index `first` on.
 ///
 /// # Errors
 /// The log cannot be read, or is damaged.
-pub fn commands(disk: &dyn Disk, first: u64) -> io::Result<Vec<Command>> {
+pub fn command_entries(disk: &dyn Disk, first: u64) -> io::Result<Vec<Entry>> {
     let Some(read) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(Vec::new()) };
-    let mut commands = Vec::new();
+    let mut entries = Vec::new();
     for bytes in read.entries(first)? {
         if let Payload::Normal(entry) = decode_entry(&bytes)?.payload {
-            commands.push(entry.command);
+            entries.push(entry);
         }
     }
-    Ok(commands)
+    Ok(entries)
 }
 
 /// Returns the name of the key-value store that contains the current metadata state.

@@ -5,7 +5,7 @@ use super::pending_write::{PendingWrite, PendingWrites, WriteEnd, propose};
 use super::types::TypeConfig;
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::id::NodeName;
-use dfs_core::meta::{self, ConfirmPosition, Entry, LogCommand, Outcome};
+use dfs_core::meta::{self, Caller, ConfirmPosition, Entry, LogCommand, Outcome};
 use dfs_core::position::LogPosition;
 use dfs_core::refusal::Refusal;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -39,16 +39,16 @@ impl LogWriter {
 
     /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
     /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
-    pub(super) async fn write<C: LogCommand>(&self, command: C) -> Result<C::Outcome, Refusal> {
+    pub(super) async fn write<C: LogCommand>(&self, caller: Caller, command: C) -> Result<C::Outcome, Refusal> {
         let entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
             let time = self.local.clock.read(state.term, state.cluster_time);
-            Entry { time, leadership: self.local.clock.leadership(state.term), command: command.into() }
+            Entry::new(time, self.local.clock.leadership(state.term), caller, command)
         };
         entry.check_size()?;
         self.check_quorum()?;
-        let (write, end) = self.writes.join(entry.command.request_digest())?;
+        let (write, end) = self.writes.join(entry.request_digest())?;
         if let Some(end) = end {
             // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
             let raft = self.local.raft();
@@ -100,7 +100,7 @@ impl LogWriter {
     pub(super) async fn confirm_position(&self, witness: NodeName, position: LogPosition) -> Result<(), Refusal> {
         self.check_history()?;
         if self.local.read_local(move |view| meta::has_position(view, position)).await?
-            || self.write(ConfirmPosition { witness, position }).await?
+            || self.write(Caller::Cluster, ConfirmPosition { witness, position }).await?
         {
             return Ok(());
         }

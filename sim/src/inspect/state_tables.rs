@@ -5,13 +5,14 @@
 
 use dfs_core::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
 use dfs_core::meta::inspect::{
-    Counters, DirectoryRecord, ExtentRecord, FileRecord, FileState, FreedContent, GroupRecord, ReceiptRecord,
-    RequestRecord, StateRecord, record,
+    Counters, DirectoryRecord, EntryTarget, ExtentRecord, FileRecord, FileState, FreedContent, GroupRecord,
+    QueueBounds, ReceiptRecord, RequestRecord, StateRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
 use dfs_core::repair::RecordedNeed;
 use dfs_core::time::ClusterTime;
 use dfs_engine::key_value::{KeyValueView, pages};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -57,6 +58,8 @@ pub struct StateTables {
     pub freed: BTreeMap<u64, FreedContent>,
     /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
+    /// The bounds of each queue, by the number of its table.
+    pub queues: BTreeMap<u32, QueueBounds>,
 }
 
 /// Reads the tables of a metadata state repeatedly. It decodes only what has changed.
@@ -90,6 +93,11 @@ impl TableReader {
 }
 
 impl StateTables {
+    /// Returns the bounds of a queue.
+    pub fn queue(&self, queue: u32) -> QueueBounds {
+        self.queues.get(&queue).copied().unwrap_or_default()
+    }
+
     /// True if the chunks of this file may belong to a file that a recovery of the metadata has lost.
     pub fn is_quarantined(&self, file: FileId) -> bool {
         match self.files.get(&file) {
@@ -101,49 +109,53 @@ impl StateTables {
     /// Adds the record of a key-value pair to its table, or removes the record if `exists` is false.
     fn set(&mut self, key: &[u8], value: &[u8], exists: bool) -> Result<(), StateError> {
         match record(key, value)? {
-            None | Some(StateRecord::TokenSecret(_) | StateRecord::Event(..)) => {}
-            Some(StateRecord::Leadership(_) | StateRecord::Abandoned(_)) => {}
-            Some(StateRecord::Cluster(cluster)) => {
+            Some(StateRecord::Cluster((), cluster)) => {
                 self.write_domains_max = exists.then_some(cluster.settings.write_domains_max);
                 self.skipped = if exists { cluster.skipped } else { Vec::new() };
             }
-            Some(StateRecord::Counters(counters)) => {
+            Some(StateRecord::Counters((), counters)) => {
                 self.counters = if exists { counters } else { Counters::default() };
             }
-            Some(StateRecord::FileEntry(parent, name, file)) => {
+            Some(StateRecord::Entry((parent, name), EntryTarget::File(file))) => {
                 set_row(&mut self.file_entries, (parent, name), file, exists);
             }
-            Some(StateRecord::DirectoryEntry(parent, name, directory)) => {
+            Some(StateRecord::Entry((parent, name), EntryTarget::Directory(directory))) => {
+                // A name without its slash stays wrong, so that the invariants notice it.
+                let name = name.strip_suffix('/').map_or_else(|| format!("{name}/"), str::to_owned);
                 set_row(&mut self.directory_entries, (parent, name), directory, exists);
             }
             Some(StateRecord::Directory(directory, record)) => {
                 set_row(&mut self.directories, directory, record, exists);
             }
             Some(StateRecord::File(file, record)) => set_row(&mut self.files, file, record, exists),
-            Some(StateRecord::Group(file, group, record)) => {
+            Some(StateRecord::Group((file, group), record)) => {
                 set_row(&mut self.groups, (file, group), record, exists);
             }
             Some(StateRecord::Nonce(nonce, file)) => set_row(&mut self.nonces, nonce, file, exists),
             Some(StateRecord::OpenUploads(name, files)) => set_row(&mut self.open_uploads, name, files, exists),
-            Some(StateRecord::Node(node)) => set_row(&mut self.nodes, node.node, node, exists),
+            Some(StateRecord::Node(id, node)) => set_row(&mut self.nodes, id, node, exists),
             Some(StateRecord::Request(request, record)) => set_row(&mut self.requests, request, record, exists),
             Some(StateRecord::RequestOrder(number, request)) => {
                 set_row(&mut self.request_order, number, request, exists);
             }
-            Some(StateRecord::PlacedOn(node, generation, file, group)) => {
+            Some(StateRecord::PlacedOn((node, generation, (file, group)), ())) => {
                 set_key(&mut self.placed_on, (node, generation, file, group), exists);
             }
-            Some(StateRecord::RepairNeed(need, file, group)) => {
+            Some(StateRecord::RepairNeed((need, (file, group)), ())) => {
                 set_key(&mut self.repair_needs, (need, file, group), exists);
             }
-            Some(StateRecord::Extent(file, offset, extent)) => {
-                set_row(&mut self.extents, (file, offset), extent, exists);
+            Some(StateRecord::Extent((file, number), extent)) => {
+                set_row(&mut self.extents, (file, number.into()), extent, exists);
             }
-            Some(StateRecord::UsedBy(content, file)) => set_key(&mut self.uses, (content, file), exists),
-            Some(StateRecord::Unused(since, file)) => set_key(&mut self.unused, (since, file), exists),
-            Some(StateRecord::Removed(name, file)) => set_key(&mut self.removed, (name, file), exists),
+            Some(StateRecord::Use((content, Reverse(file)), ())) => set_key(&mut self.uses, (content, file), exists),
+            Some(StateRecord::Unused((since, file), ())) => set_key(&mut self.unused, (since, file), exists),
+            Some(StateRecord::Removed((name, .., Reverse(file)), ())) => {
+                set_key(&mut self.removed, (name, file), exists)
+            }
             Some(StateRecord::Freed(number, content)) => set_row(&mut self.freed, number, content, exists),
             Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
+            Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
+            _ => {}
         }
         Ok(())
     }

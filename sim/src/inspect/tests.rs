@@ -13,12 +13,14 @@ use bytes::Bytes;
 use dfs_client::UploadRequest;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{ClusterId, Epoch, FileId, RequestId, UploadNonce};
-use dfs_core::meta::{self, Command, CreateUpload, Entry, Initialise};
+use dfs_core::meta::Caller;
+use dfs_core::meta::{self, CreateUpload, Entry, Initialise, Proposal};
 use dfs_core::name::FileName;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, WallTime};
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::RequestKey;
 use dfs_core::wire::metadata::{CommitFile, CreateFile, DeleteFile, FileTarget, Replace};
 use dfs_engine::chunk_store::conformance::{Place, chunk, content, open, put};
 use dfs_engine::chunk_store::inspect::RecordCondition;
@@ -187,9 +189,9 @@ fn only_new_log_entries_are_read_unless_the_log_has_changed() {
 fn only_changed_pairs_of_a_state_are_read() {
     let store = ModelStores::default().mount().open("state").unwrap();
     let (mut reader, mut entries) = (TableReader::default(), 0);
-    let mut apply = |command: Command| {
+    let mut apply = |command: Proposal| {
         entries += 1;
-        let entry = Entry { leadership: Default::default(), time: ClusterTime(entries), command };
+        let entry = Entry::new(ClusterTime(entries), Default::default(), Caller::Cluster, command);
         let change = meta::apply(&StoreView(&*store.snapshot()), &entry).unwrap();
         assert!(change.outcome.is_ok(), "{:?}", change.outcome);
         let mut batch = Batch::new();
@@ -220,7 +222,7 @@ fn only_changed_pairs_of_a_state_are_read() {
     }
     for (number, left) in [(2, (2, 2)), (3, (1, 0)), (1, (0, 0))] {
         let (target, request) = (FileTarget::Id(FileId(number)), RequestId(number.into()));
-        let state = apply(DeleteFile { target, request, first_tried: ClusterTime(1) }.into());
+        let state = apply(RequestKey { id: request, first_tried: ClusterTime(1) }.of(DeleteFile { target }).into());
         assert_eq!((state.file_entries.len(), state.directories.len()), left);
     }
 }

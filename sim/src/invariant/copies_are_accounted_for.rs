@@ -141,7 +141,7 @@ mod tests {
         let (chunk, at) = (key(1, 0, 1).chunk, ClusterTime(1_000));
         let record = ReceiptRecord { at, chunk, epoch: Epoch(epoch), source: NodeId(source), change };
         state.receipts.insert(0, record);
-        state.counters.next_receipt = 1;
+        state.queues.entry(dfs_core::meta::inspect::RECEIPT_QUEUE).or_default().next = 1;
         state.counters.copies_made = 1;
     }
 

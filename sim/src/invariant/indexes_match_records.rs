@@ -9,6 +9,7 @@ use crate::inspect::StateTables;
 use dfs_core::id::{FileId, GroupIndex};
 use dfs_core::location::Domains;
 use dfs_core::meta::inspect::FileState;
+use dfs_core::meta::inspect::{FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE};
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +82,7 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
     facts += compare("failure domains", &counters.domains, &Domains::count(&nodes))?;
     let next_receipt = tables.receipts.last_key_value().map_or(0, |(number, _)| number + 1);
-    facts += compare("next receipt", &counters.next_receipt, &next_receipt)?;
+    facts += compare("next receipt", &tables.queue(RECEIPT_QUEUE).next, &next_receipt)?;
     Ok(facts)
 }
 
@@ -118,7 +119,7 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
             return Err(format!("freed content {number} is {content:?}, and has {groups} groups"));
         }
         let is_freed = tables.files.get(&file).is_some_and(|record| record.state == FileState::Freed);
-        if !is_freed || !(counters.first_freed..counters.next_freed).contains(number) {
+        if !is_freed || !(tables.queue(FREED_QUEUE).first..tables.queue(FREED_QUEUE).next).contains(number) {
             return Err(format!("content {number} is {content:?}, and cannot be in the list of freed content"));
         }
     }
@@ -130,15 +131,13 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
 /// the oldest first. Returns the number of compared facts.
 fn check_request_order(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
-    let mut facts = compare("kept replies", &counters.requests, &(tables.requests.len() as u64))?;
-    let numbers = counters.first_request..counters.first_request + counters.requests;
+    let numbers = tables.queue(REQUEST_QUEUE).first..tables.queue(REQUEST_QUEUE).next;
+    let mut facts = compare("kept replies", &(numbers.end - numbers.start), &(tables.requests.len() as u64))?;
     facts += compare_tables("numbers of replies", &tables.request_order.keys().copied().collect(), &numbers.collect())?;
     let requests = tables.request_order.values().copied().collect();
     facts += compare_tables("numbered replies", &requests, &tables.requests.keys().copied().collect())?;
     let ages: Vec<_> = tables.request_order.values().map(|request| tables.requests[request].at).collect();
-    if let Some(oldest) = ages.first() {
-        facts += compare("time of the oldest reply", &counters.oldest_request, oldest)?;
-    }
+    facts += compare("time of the oldest reply", &counters.oldest_request, &ages.first().copied())?;
     if ages.is_sorted() { Ok(facts) } else { Err("the kept replies are not in the order of their age".to_owned()) }
 }
 
@@ -181,7 +180,8 @@ mod tests {
                 state.freed.insert(0, FreedContent { blob, groups, bytes });
                 let record = FileRecord { state: FileState::Freed, ..state.files[&FileId(1)].clone() };
                 state.files.entry(FileId(file)).or_insert(record);
-                (state.counters.freed_bytes, state.counters.next_freed) = (7, next_freed);
+                state.counters.freed_bytes = 7;
+                state.queues.entry(FREED_QUEUE).or_default().next = next_freed;
             })
         };
         assert!(!freed(9, 0, 7, 1));
@@ -214,10 +214,10 @@ mod tests {
         assert!(fails(|state| state.counters.removed_bytes += 1));
         assert!(fails(|state| state.counters.open_uploads = 0));
         assert!(fails(|state| state.counters.storage_nodes += 1));
-        assert!(fails(|state| state.counters.requests = 0));
-        assert!(fails(|state| state.counters.first_request = 1));
-        assert!(fails(|state| state.counters.oldest_request = ClusterTime(0)));
-        assert!(fails(|state| state.counters.next_receipt += 1));
+        assert!(fails(|state| state.queues.entry(REQUEST_QUEUE).or_default().next = 0));
+        assert!(fails(|state| state.queues.entry(REQUEST_QUEUE).or_default().first = 1));
+        assert!(fails(|state| state.counters.oldest_request = Some(ClusterTime(0))));
+        assert!(fails(|state| state.queues.entry(RECEIPT_QUEUE).or_default().next += 1));
         assert!(fails(|state| state.removed.pop_first()));
     }
 }

@@ -145,8 +145,7 @@ fn consistent_tables() -> StateTables {
         open_uploads: 1,
         storage_nodes: 4,
         domains: [1; 3],
-        requests: 1,
-        oldest_request: at,
+        oldest_request: Some(at),
         ..Counters::default()
     };
     state.files.insert(FileId(1), committed(1, 1, "a", 100));
@@ -159,6 +158,7 @@ fn consistent_tables() -> StateTables {
     state.open_uploads.insert("b".to_owned(), vec![FileId(2)]);
     state.requests.insert(RequestId(1), RequestRecord { at, outcome: Outcome::DeleteFile(info(3, "e", 0)) });
     state.request_order.insert(0, RequestId(1));
+    state.queues.entry(dfs_core::meta::inspect::REQUEST_QUEUE).or_default().next = 1;
     let mut group = GroupRecord::new(Epoch(1), placed(&[1, 2, 3]));
     group.put_chunk(0, digest(7));
     group.add_holders(0, &placed(&[1, 2]));

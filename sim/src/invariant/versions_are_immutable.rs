@@ -88,7 +88,6 @@ fn check_counters(before: &Counters, now: &Counters) -> Result<u64, String> {
         ("cluster time", before.time.0, now.time.0),
         ("the next file id", before.next_file.0, now.next_file.0),
         ("the next directory id", before.next_directory.0, now.next_directory.0),
-        ("the next receipt's number", before.next_receipt, now.next_receipt),
         ("the number of copies made", before.copies_made, now.copies_made),
         ("the time of the last dropped reply", before.forgotten_before.0, now.forgotten_before.0),
     ];

@@ -165,10 +165,10 @@ impl Stage<'_> {
     pub async fn expect_one_entry_per_request(&self) {
         let are_single = async {
             let leader = self.find(Nodes::Leader).await?[0];
-            let commands = inspect::commands(&self.cluster().machine(leader)?.disk().durable(), 0)?;
+            let entries = inspect::command_entries(&self.cluster().machine(leader)?.disk().durable(), 0)?;
             let mut requests = BTreeSet::new();
-            for command in commands.iter().filter(|command| !matches!(command, Command::Tick(_))) {
-                require(requests.insert(command.request_digest()), || format!("the log has twice: {command}"))?;
+            for entry in entries.iter().filter(|entry| !matches!(entry.command, Command::Tick(_))) {
+                require(requests.insert(entry.request_digest()), || format!("the log has twice: {entry}"))?;
             }
             Ok(())
         };

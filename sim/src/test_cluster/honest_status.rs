@@ -13,7 +13,7 @@ use dfs_core::meta::Command;
 use dfs_core::wire::membership::OrderOutcome;
 use dfs_core::wire::metadata::ClusterSummary;
 use dfs_engine::chunk_store::inspect::RecordKey;
-use dfs_engine::raft::inspect::commands;
+use dfs_engine::raft::inspect::command_entries;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -147,9 +147,9 @@ impl TestCluster {
 
     /// Returns true if a Raft log has the report of a storage node that its copy is damaged or missing.
     fn has_reported(&self, node: NodeId, key: RecordKey) -> bool {
-        let logs = self.cluster.metadata.iter().map(|member| commands(&member.machine().disk().durable(), 0));
-        logs.filter_map(Result::ok).flatten().any(|command| {
-            let Command::RecordReceipts(reports) = command else { return false };
+        let logs = self.cluster.metadata.iter().map(|member| command_entries(&member.machine().disk().durable(), 0));
+        logs.filter_map(Result::ok).flatten().any(|entry| {
+            let Command::RecordReceipts(reports) = entry.command else { return false };
             let mut receipts =
                 reports.receipts.iter().filter(|receipt| (receipt.chunk, receipt.epoch) == (key.chunk, key.epoch));
             reports.reporter == node

@@ -4,7 +4,7 @@ use super::NamespaceArguments;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobId, FileId};
 use dfs_core::limit::SMALL_FILE_MS;
-use dfs_core::meta::{self, PlacementNeed, ReserveIds, ReservedIds, StoreSmallFile};
+use dfs_core::meta::{self, Caller, PlacementNeed, ReserveIds, ReservedIds, StoreSmallFile};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{FileInfo, PrepareFile, PreparedFile, StoreFile};
 use dfs_engine::raft::RaftHandle;
@@ -41,7 +41,7 @@ impl NamespaceArguments {
     pub(super) async fn prepare(
         &self,
         request: PrepareFile,
-        client: &str,
+        client: &Caller,
         deadline: Instant,
     ) -> Result<PreparedFile, Refusal> {
         let PrepareFile { create } = request;
@@ -54,15 +54,15 @@ impl NamespaceArguments {
         let blob = BlobId { file, random: self.entropy.number() };
         let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));
         let allocation = meta::small_file_placement(blob, create.chunk_size, write_quorum, nodes);
-        let placement = issuer.placement(allocation, client);
-        let permit = issuer.permit(&placement, client)?;
+        let placement = issuer.placement(allocation, client.name());
+        let permit = issuer.permit(&placement, client.name())?;
         Ok(PreparedFile { replication, placement, permit })
     }
 
     /// Stores a small file, whose chunk the client has sent.
-    pub(super) async fn store(&self, request: StoreFile, client: &str) -> Result<FileInfo, Refusal> {
+    pub(super) async fn store(&self, request: StoreFile, client: &Caller) -> Result<FileInfo, Refusal> {
         self.raft.check_leadership()?;
-        let confirm = |request| meta::confirm_small_file(&self.raft.storage_nodes(), client, request);
+        let confirm = |request| meta::confirm_small_file(&self.raft.storage_nodes(), client.name(), request);
         let has_copies = |file: &StoreSmallFile| file.chunk.as_ref().is_none_or(|chunk| !chunk.holders.is_empty());
         let file = match confirm(request.clone()) {
             Ok(file) if has_copies(&file) => file,
@@ -72,6 +72,6 @@ impl NamespaceArguments {
                 confirm(request)?
             }
         };
-        self.raft.write(file).await
+        self.raft.write_for(client, file).await
     }
 }

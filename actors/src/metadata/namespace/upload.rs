@@ -5,7 +5,7 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{FileId, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
-    self, Allocation, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
+    self, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
 };
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::quorum::WriteQuorum;
@@ -64,14 +64,14 @@ impl NamespaceArguments {
         }
     }
 
-    fn placement(&self, allocation: Allocation, client: &str) -> Result<GroupPlacement, Refusal> {
-        Ok(TokenIssuer::new(&self.raft)?.placement(allocation, client))
+    fn placement(&self, allocation: Allocation, client: &Caller) -> Result<GroupPlacement, Refusal> {
+        Ok(TokenIssuer::new(&self.raft)?.placement(allocation, client.name()))
     }
 
     pub(super) async fn create(
         &self,
         request: CreateFile,
-        client: &str,
+        client: &Caller,
         deadline: Instant,
     ) -> Result<CreatedFile, Refusal> {
         let asked = request.clone();
@@ -81,7 +81,7 @@ impl NamespaceArguments {
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
                 let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
-                self.raft.write(CreateUpload { request, nodes, random: self.entropy.number() }).await?
+                self.raft.write_for(client, CreateUpload { request, nodes, random: self.entropy.number() }).await?
             }
         };
         let CreatedUpload { file, replication, first_group } = created;
@@ -92,7 +92,7 @@ impl NamespaceArguments {
     pub(super) async fn allocate(
         &self,
         request: AllocateGroup,
-        client: &str,
+        client: &Caller,
         deadline: Instant,
     ) -> Result<GroupPlacement, Refusal> {
         check_bounds(&request)?;
@@ -103,22 +103,22 @@ impl NamespaceArguments {
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.file, request.reports).await?;
                 let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
-                self.raft.write(PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
+                self.raft.write_for(client, PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
             }
         };
         self.placement(allocation, client)
     }
 
-    pub(super) async fn commit(&self, request: CommitFile) -> Result<FileInfo, Refusal> {
+    pub(super) async fn commit(&self, request: CommitFile, client: &Caller) -> Result<FileInfo, Refusal> {
         let reports = self.check_reports(request.file, request.reports).await?;
         let CommitFile { file, nonce, .. } = request;
-        let committed = self.raft.write(CommitFile { reports: reports.clone(), ..request }).await;
+        let committed = self.raft.write_for(client, CommitFile { reports: reports.clone(), ..request }).await;
         // A refused commit records nothing, and repair copies only recorded chunks.
         if let (Err(Refusal::CopiesPending { .. }), Some(&GroupReport { group, epoch, .. })) =
             (&committed, reports.first())
         {
             let request = AllocateGroup { file, nonce, group, epoch, excluded: Vec::new(), reports };
-            match self.raft.write(PlaceGroup { request, nodes: Vec::new() }).await {
+            match self.raft.write_for(client, PlaceGroup { request, nodes: Vec::new() }).await {
                 // Another try may have committed the file meanwhile. The next one finds out.
                 Ok(_) | Err(Refusal::UploadGone) => {}
                 Err(refusal) => return Err(refusal),
@@ -137,19 +137,21 @@ impl NamespaceArguments {
 
     /// Finds an interrupted upload that the client can resume, and assigns it to the client. If there is none, which is
     /// the usual case, nothing is written to the Raft log.
-    pub(super) async fn resume(&self, request: ResumeUpload) -> Result<FoundUpload, Refusal> {
+    pub(super) async fn resume(&self, request: ResumeUpload, client: &Caller) -> Result<FoundUpload, Refusal> {
         let asked = request.clone();
         match self.raft.read(move |view| meta::resumption_state(view, &asked)).await? {
             Some(found) => Ok(found),
-            None => self.raft.write(request).await,
+            None => self.raft.write_for(client, request).await,
         }
     }
 
-    pub(super) async fn locate_upload(&self, request: LocateUpload, client: &str) -> Result<UploadPage, Refusal> {
+    pub(super) async fn locate_upload(&self, request: LocateUpload, client: &Caller) -> Result<UploadPage, Refusal> {
         let groups = self.raft.read(move |view| meta::locate_upload(view, &request)).await?;
         let issuer = TokenIssuer::new(&self.raft)?;
-        let group =
-            |OpenGroup { allocation, chunks }| UploadGroup { placement: issuer.placement(allocation, client), chunks };
+        let group = |OpenGroup { allocation, chunks }| UploadGroup {
+            placement: issuer.placement(allocation, client.name()),
+            chunks,
+        };
         Ok(UploadPage { groups: groups.into_iter().map(group).collect() })
     }
 }

@@ -1,33 +1,28 @@
 //! Decoders accept what encoders write, and refuse everything else without a panic.
 
 use super::super::group::{GroupRecord, PlacedNode};
-use super::super::record::{
-    ClusterRecord, Counters, DirectoryRecord, ExtentRecord, FileRecord, FreedContent, NodeRecord, ReceiptRecord,
-    Record, RequestRecord,
-};
+use super::super::record::{DirectoryRecord, EntryTarget};
 use super::*;
 use crate::id::DirectoryId;
 use crate::repair::{GroupScan, ScanRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+/// One row of each table.
+static ROWS: std::sync::LazyLock<Pairs> = std::sync::LazyLock::new(|| {
+    let mut rows: Pairs = full_machine().state.pairs.into_iter().collect();
+    rows.dedup_by_key(|(key, _)| key[0]);
+    rows
+});
+
 /// Runs all decoders. What they accept must be usable.
 fn decode_all(bytes: &[u8]) {
     let _ = wire::decode::<Entry>(bytes).map(|entry| entry.to_string());
     let _ = wire::decode::<Outcome>(bytes);
-    let _ = ClusterRecord::from_bytes(b"", bytes);
-    let _ = Counters::from_bytes(b"", bytes);
-    let _ = ExtentRecord::from_bytes(b"", bytes);
-    let _ = DirectoryId::from_bytes(b"", bytes);
-    let _ = DirectoryRecord::from_bytes(b"", bytes);
-    let _ = FileId::from_bytes(b"", bytes);
-    let _ = FileRecord::from_bytes(b"", bytes);
-    let _ = FreedContent::from_bytes(b"", bytes);
-    let _ = NodeRecord::from_bytes(b"", bytes);
-    let _ = RequestRecord::from_bytes(b"", bytes);
-    let _ = Vec::<FileId>::from_bytes(b"", bytes);
-    let _ = ReceiptRecord::from_bytes(b"", bytes);
-    if let Ok(mut group) = GroupRecord::from_bytes(b"", bytes) {
+    for (key, _) in &ROWS[..] {
+        let _ = inspect::record(key, bytes);
+    }
+    if let Some(mut group) = GroupRecord::from_bytes(bytes) {
         for slot in 0..16 {
             let _ = (group.placement_of(slot).is_some(), group.checksum(slot));
             group.put_chunk(slot, checksum(slot, 0));
@@ -54,7 +49,7 @@ fn full_machine() -> Machine {
     machine.rename(3, "i", "k/l").unwrap();
     machine.upload("m", 1);
     let (request, first_tried, from, to) = (RequestId(4), ClusterTime(0), by_name("m"), name("copy"));
-    machine.apply(CopyFile { request, first_tried, from, to, replace: Replace::Never }).unwrap();
+    machine.apply(RequestKey { id: request, first_tried }.of(CopyFile { from, to, replace: Replace::Never })).unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
     machine.upload("n", 1);
@@ -139,20 +134,19 @@ proptest! {
 fn a_record_with_a_byte_too_many_or_too_few_is_damaged() {
     let group = GroupRecord::new(Epoch(1), vec![PlacedNode { node: NodeId(1), generation: 0 }]);
     let mut bytes = group.to_bytes();
-    assert_eq!(GroupRecord::from_bytes(b"k", &bytes), Ok(group));
+    assert_eq!(GroupRecord::from_bytes(&bytes), Some(group));
     bytes.push(0);
-    let damaged = DamagedRecord { kind: "group", key: b"k".to_vec() };
-    assert_eq!(GroupRecord::from_bytes(b"k", &bytes), Err(damaged.clone()));
+    assert_eq!(GroupRecord::from_bytes(&bytes), None);
     bytes.truncate(bytes.len() - 2);
-    assert_eq!(GroupRecord::from_bytes(b"k", &bytes), Err(damaged.clone()));
-    assert_eq!(GroupRecord::from_bytes(b"k", &[]), Err(damaged));
+    assert_eq!(GroupRecord::from_bytes(&bytes), None);
+    assert_eq!(GroupRecord::from_bytes(&[]), None);
 }
 
 #[test]
 fn a_record_of_another_version_is_damaged() {
     let mut bytes = FileId(1).to_bytes();
     bytes[0] += 1;
-    assert!(FileId::from_bytes(b"", &bytes).is_err());
+    assert!(FileId::from_bytes(&bytes).is_none());
 }
 
 #[test]
@@ -175,23 +169,26 @@ fn every_pair_of_the_state_belongs_to_a_table() {
         assert!(inspect::record(&longer, value).is_err(), "{told}");
     }
     assert_eq!(kinds.len(), 21, "{kinds:?}");
-    assert_eq!(inspect::record(&[key::ADAPTOR], b"anything"), Ok(None));
-    assert!(inspect::record(&[key::ADAPTOR - 1], b"anything").is_err());
+    assert_eq!(inspect::record(&[tables::ENGINE_TABLES], b"anything"), Ok(None));
+    assert!(inspect::record(&[tables::ENGINE_TABLES - 1], b"anything").is_err());
     assert!(inspect::record(&[], &[]).is_err());
 }
 
 #[test]
 fn the_state_has_no_key_in_the_tables_of_the_raft_engine() {
-    assert!(full_machine().state.pairs.keys().all(|key| key[0] < key::ADAPTOR));
+    assert!(full_machine().state.pairs.keys().all(|key| key[0] < tables::ENGINE_TABLES));
 }
 
 #[test]
 fn directories_that_contain_each_other_are_an_error() {
     let mut machine = full_machine();
     let (outer, inner) = (DirectoryId(1), DirectoryId(2));
-    let entry = super::super::key::directory_entry(outer, "e");
-    assert_eq!(machine.state.pairs.insert(entry, outer.to_bytes()), Some(inner.to_bytes()));
-    let own = super::super::key::directory(outer);
+    let entry = ENTRIES.encode(&(outer, "e/".to_owned()));
+    assert_eq!(
+        machine.state.pairs.insert(entry, EntryTarget::Directory(outer).to_bytes()),
+        Some(EntryTarget::Directory(inner).to_bytes())
+    );
+    let own = DIRECTORIES.encode(&outer);
     let record = DirectoryRecord {
         extended: Default::default(),
         replication: None,

@@ -13,9 +13,12 @@ fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
     machine.delete(3, by_name("a/b/c/d")).unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     assert_eq!(machine.remove_directory(4, "a/b/c", false), Err(Refusal::NotFound));
-    let before = machine.bytes_of(&[key::TREE, key::DIRECTORY]);
+    let before = machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]);
     machine.remove_directory(5, "a/b", false).unwrap();
-    assert!(before > 0 && machine.bytes_of(&[key::TREE, key::DIRECTORY]) == 0, "its parent is removed too");
+    assert!(
+        before > 0 && machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]) == 0,
+        "its parent is removed too"
+    );
     assert_eq!(machine.remove_directory(6, "a/b", false), Err(Refusal::NotFound));
 }
 
@@ -29,7 +32,7 @@ fn a_directory_can_be_removed_together_with_its_last_entry() {
     machine.delete(4, by_name("a/c")).unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     machine.remove_directory(5, "a/b", true).unwrap();
-    assert_eq!(machine.bytes_of(&[key::TREE, key::DIRECTORY]), 0);
+    assert_eq!(machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]), 0);
 }
 
 #[test]

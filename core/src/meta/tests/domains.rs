@@ -60,7 +60,10 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
 fn the_last_node_of_a_second_host_cannot_be_drained_but_can_be_removed() {
     let mut machine = on_hosts(&["a", "a", "a", "b"]);
     let mut set = |request, mode| {
-        machine.apply(SetNodeMode { request: RequestId(request), first_tried: ClusterTime(0), node: NodeId(4), mode })
+        machine.apply(
+            RequestKey { id: RequestId(request), first_tried: ClusterTime(0) }
+                .of(SetNodeMode { node: NodeId(4), mode }),
+        )
     };
     assert!(matches!(set(1, NodeMode::Draining), Err(Refusal::DomainNeeded(_))));
     assert_eq!(set(2, NodeMode::Removed), Ok(()));

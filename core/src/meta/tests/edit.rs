@@ -64,8 +64,7 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     let (mut machine, mut file) = with_file();
     for offset in 0..100 {
         let commit = stage(&mut machine, overwrite(&file, 2 * offset..2 * offset + 1));
-        let entry =
-            Entry { leadership: Default::default(), time: ClusterTime(machine.now), command: commit.clone().into() };
+        let entry = Entry::new(ClusterTime(machine.now), Default::default(), Caller::Cluster, commit.clone());
         assert!(apply(&machine.state, &entry).unwrap().changes.len() < 15);
         file = machine.apply(commit).unwrap();
     }
@@ -105,13 +104,11 @@ fn extended_attributes_are_limited_and_stay_with_the_file() {
     let mut set = |bytes: usize| {
         let extended = Some(ExtendedChange { name: format!("user.{bytes}"), value: Some(vec![1; bytes]) });
         let (request, first_tried) = (RequestId(bytes as u128), ClusterTime(machine.now));
-        machine.apply(SetAttributes {
-            request,
-            first_tried,
+        machine.apply(RequestKey { id: request, first_tried }.of(SetAttributes {
             target: by_name("a"),
             change: AttributeChange::default(),
             extended,
-        })
+        }))
     };
     assert_eq!([set(3000), set(2000)], [Ok(()), Err(Refusal::TooLarge)]);
     edit(&mut machine, Edit { target: EditTarget::Successor(file.revision()), ..overwrite(&file, 0..1) }).unwrap();
@@ -125,7 +122,13 @@ fn a_move_replaces_only_its_own_kind() {
     machine.upload("e/c", 0);
     let mut replace = |from, to| {
         let (request, first_tried) = (RequestId(machine.log.len() as u128), ClusterTime(machine.now));
-        machine.apply(MoveName { request, first_tried, from: name(from), to: name(to), replaces: true }).map(drop)
+        machine
+            .apply(RequestKey { id: request, first_tried }.of(MoveName {
+                from: name(from),
+                to: name(to),
+                replaces: true,
+            }))
+            .map(drop)
     };
     for (from, to) in [("a", "a"), ("a", "d"), ("d", "a")] {
         assert_eq!(replace(from, to), Err(Refusal::NameExists));
@@ -166,8 +169,8 @@ proptest! {
         machine.delete(1, by_name("a")).unwrap();
         machine.now += delete_grace_ms();
         while machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap() {}
-        for table in [key::FILE, key::GROUP, key::EXTENT, key::USED_BY] {
-            prop_assert!(view::scan_table(&machine.state, table, None, 1).unwrap().is_empty());
+        for table in [FILES.number(), GROUPS.number(), EXTENTS.number(), USES.number()] {
+            prop_assert!(machine.bytes_of(&[table]) == 0);
         }
     }
 }

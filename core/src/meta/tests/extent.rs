@@ -22,7 +22,7 @@ pub fn upload(machine: &mut Machine, text: &str, replace: Replace, size: u32) ->
 
 pub fn copy(machine: &mut Machine, from: FileTarget, to: &str, replace: Replace) -> Result<FileInfo, Refusal> {
     let (request, first_tried) = (RequestId(machine.log.len() as u128), ClusterTime(machine.now));
-    machine.apply(CopyFile { request, first_tried, from, to: name(to), replace })
+    machine.apply(RequestKey { id: request, first_tried }.of(CopyFile { from, to: name(to), replace }))
 }
 
 /// Returns the extents of a file: for which version the bytes were uploaded, where they begin there, and their number.

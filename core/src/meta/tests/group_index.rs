@@ -120,7 +120,7 @@ fn an_audit_finds_groups_without_their_index_entries() {
         .state
         .pairs
         .keys()
-        .filter(|own| [key::PLACED_ON, key::REPAIR_NEED].contains(&own[0]))
+        .filter(|own| [PLACED_ON.number(), REPAIR_NEEDS.number()].contains(&own[0]))
         .cloned()
         .collect();
     assert_eq!(entries.len(), 6);

@@ -23,9 +23,9 @@ fn a_cluster_is_initialised_once() {
     assert_eq!(Machine::default().apply(command), Err(Refusal::Settings(invalid)));
 }
 
-fn change(request: u128, tried: u64, changes: &[&str]) -> ChangeSettings {
+fn change(request: u128, tried: u64, changes: &[&str]) -> Once<ChangeSettings> {
     let changes = changes.iter().map(|text| text.parse().unwrap()).collect();
-    ChangeSettings { request: RequestId(request), first_tried: ClusterTime(tried), changes }
+    RequestKey { id: RequestId(request), first_tried: ClusterTime(tried) }.of(ChangeSettings { changes })
 }
 
 fn settings(machine: &Machine) -> ClusterSettings {
@@ -85,7 +85,9 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
 }
 
 fn set_mode(machine: &mut Machine, request: u128, node: u64, mode: NodeMode) -> Result<(), Refusal> {
-    machine.apply(SetNodeMode { request: RequestId(request), first_tried: ClusterTime(0), node: NodeId(node), mode })
+    machine.apply(
+        RequestKey { id: RequestId(request), first_tried: ClusterTime(0) }.of(SetNodeMode { node: NodeId(node), mode }),
+    )
 }
 
 #[test]
@@ -126,18 +128,18 @@ fn only_the_newest_events_are_kept() {
         machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
     }
     assert_eq!(events(&machine.state, 0).unwrap()[0], (100, event));
-    assert!(!machine.state.pairs.contains_key(&key::event(99)));
+    assert!(EVENTS.referred(&machine.state, 99).is_err());
     assert_eq!(events(&machine.state, u64::MAX).unwrap(), []);
 }
 
 #[test]
 fn a_change_of_the_raft_members_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
-    let request = RecordRequest { request: RequestId(1), first_tried: ClusterTime(0) };
-    assert_eq!(query(was_executed(&machine.state, &request)), Ok(false));
-    machine.apply(request).unwrap();
-    assert_eq!(query(was_executed(&machine.state, &request)), Ok(true));
+    let request = RequestKey { id: RequestId(1), first_tried: ClusterTime(0) };
+    assert_eq!(query(was_executed(&machine.state, request)), Ok(false));
+    machine.apply(request.of(RecordRequest)).unwrap();
+    assert_eq!(query(was_executed(&machine.state, request)), Ok(true));
     machine.now += crate::limit::REQUEST_KEPT_MS + 1;
     machine.apply(Tick).unwrap();
-    assert_eq!(query(was_executed(&machine.state, &request)), Err(Refusal::OutcomeUnknown));
+    assert_eq!(query(was_executed(&machine.state, request)), Err(Refusal::OutcomeUnknown));
 }

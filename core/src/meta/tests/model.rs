@@ -166,11 +166,6 @@ impl Model {
     }
 
     pub fn make_directory(&mut self, request: &MakeDirectory) -> Result<(), Refusal> {
-        match self.kept(request.request, request.first_tried)? {
-            Some(Outcome::MakeDirectory(())) => return Ok(()),
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
         let name = request.name.as_str();
         if self.visible.contains_key(name) {
             return Err(Refusal::NameExists);
@@ -179,16 +174,10 @@ impl Model {
             return Err(Refusal::NameConflict);
         }
         self.directories.insert(name.to_owned());
-        self.answers.insert(request.request, (self.now, Outcome::MakeDirectory(())));
         Ok(())
     }
 
     pub fn remove_directory(&mut self, request: &RemoveDirectory) -> Result<(), Refusal> {
-        match self.kept(request.request, request.first_tried)? {
-            Some(Outcome::RemoveDirectory(())) => return Ok(()),
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
         let name = request.name.as_str();
         if !self.is_directory(name) {
             return Err(Refusal::NotFound);
@@ -197,7 +186,6 @@ impl Model {
             return Err(Refusal::DirectoryNotEmpty);
         }
         self.directories.remove(name);
-        self.answers.insert(request.request, (self.now, Outcome::RemoveDirectory(())));
         Ok(())
     }
 
@@ -374,27 +362,15 @@ impl Model {
     }
 
     pub fn delete(&mut self, request: &DeleteFile) -> Result<FileInfo, Refusal> {
-        match self.kept(request.request, request.first_tried)? {
-            Some(Outcome::DeleteFile(info)) => return Ok(info),
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
         let is_meant = |(name, (file, _)): &(&String, &(FileId, u64))| match &request.target {
             FileTarget::Name(target) => target.as_str() == name.as_str(),
             FileTarget::Id(target) => target == file,
         };
         let name = self.visible.iter().find(is_meant).map(|(name, _)| name.clone());
-        let info = self.remove(&name.ok_or(Refusal::NotFound)?);
-        self.answers.insert(request.request, (self.now, Outcome::DeleteFile(info.clone())));
-        Ok(info)
+        Ok(self.remove(&name.ok_or(Refusal::NotFound)?))
     }
 
     pub fn delete_files(&mut self, request: &DeleteFiles) -> Result<Vec<FileId>, Refusal> {
-        match self.kept(request.request, request.first_tried)? {
-            Some(Outcome::DeleteFiles(files)) => return Ok(files),
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
         let mut deleted = Vec::new();
         for file in &request.files {
             let is_meant =
@@ -403,7 +379,6 @@ impl Model {
                 deleted.push(self.remove(&name).file);
             }
         }
-        self.answers.insert(request.request, (self.now, Outcome::DeleteFiles(deleted.clone())));
         Ok(deleted)
     }
 
@@ -419,7 +394,7 @@ impl Model {
     }
 
     /// Returns the kept outcome of a request.
-    fn kept(&self, request: RequestId, first_tried: ClusterTime) -> Result<Option<Outcome>, Refusal> {
+    pub fn kept(&self, RequestKey { id: request, first_tried }: RequestKey) -> Result<Option<Outcome>, Refusal> {
         match self.answers.get(&request).filter(|(at, _)| self.now - at <= REQUEST_KEPT_MS) {
             Some((_, answer)) => Ok(Some(answer.clone())),
             None if self.now.saturating_sub(first_tried.0) > REQUEST_KEPT_MS => Err(Refusal::OutcomeUnknown),
@@ -428,11 +403,6 @@ impl Model {
     }
 
     pub fn rename(&mut self, request: &MoveName) -> Result<MovedName, Refusal> {
-        match self.kept(request.request, request.first_tried)? {
-            Some(Outcome::MoveName(moved)) => return Ok(moved),
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
         let (from, to) = (request.from.as_str(), request.to.as_str());
         let file = self.visible.get(from).map(|(file, _)| *file);
         if file.is_none() && !self.is_directory(from) {
@@ -454,12 +424,10 @@ impl Model {
             self.uploads.get_mut(&version.0).unwrap().name = FileName::new(name.clone()).unwrap();
             self.visible.insert(name, version);
         }
-        let moved = match file {
+        Ok(match file {
             Some(file) => MovedName::File(self.info(file, self.visible[to].1)),
             None => MovedName::Directory,
-        };
-        self.answers.insert(request.request, (self.now, Outcome::MoveName(moved.clone())));
-        Ok(moved)
+        })
     }
 
     pub fn record_copies(&mut self, reporter: NodeId, reports: &[LateReport]) {

@@ -121,7 +121,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Returns the command of a step, as a client that knows the model would send it.
-fn command(step: &Step, model: &Model, log: &[Entry]) -> Command {
+fn command(step: &Step, model: &Model, log: &[Entry]) -> Proposal {
     let file = |nonce: u8| model.latest(UploadNonce(nonce.into())).unwrap_or(FileId(77));
     let told = |nonce: u8, reports: &[Reports]| -> Vec<GroupReport> {
         let upload = model.uploads.get(&file(nonce));
@@ -173,33 +173,30 @@ fn command(step: &Step, model: &Model, log: &[Entry]) -> Command {
             let id = model.visible.get(NAMES[*name]).map_or(FileId(77), |(file, _)| *file);
             let target = if *by_id { FileTarget::Id(id) } else { by_name(NAMES[*name]) };
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
-            DeleteFile { request, first_tried, target }.into()
+            RequestKey { id: request, first_tried }.of(DeleteFile { target }).into()
         }
         Step::DeleteMany { request, prefix, names } => {
             let id = |name: &usize| model.visible.get(NAMES[*name]).map_or(FileId(77), |(file, _)| *file);
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
             let (prefix, files) = (PLACES[*prefix].to_owned(), names.iter().map(id).collect());
-            DeleteFiles { request, first_tried, prefix, files }.into()
+            RequestKey { id: request, first_tried }.of(DeleteFiles { prefix, files }).into()
         }
         Step::Move { request, from, to } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
             let (from, to) = (name(PLACES[*from]), name(PLACES[*to]));
-            MoveName { replaces: false, request, first_tried, from, to }.into()
+            RequestKey { id: request, first_tried }.of(MoveName { replaces: false, from, to }).into()
         }
         Step::MakeDirectory { request, place } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
-            MakeDirectory {
-                is_exclusive: false,
-                request,
-                first_tried,
-                name: name(PLACES[*place]),
-                attributes: WallTime(7).into(),
-            }
-            .into()
+            RequestKey { id: request, first_tried }
+                .of(MakeDirectory { is_exclusive: false, name: name(PLACES[*place]), attributes: WallTime(7).into() })
+                .into()
         }
         Step::RemoveDirectory { request, place, when_empty } => {
             let (request, first_tried) = (RequestId((*request).into()), ClusterTime(model.now));
-            RemoveDirectory { request, first_tried, name: name(PLACES[*place]), when_empty: *when_empty }.into()
+            RequestKey { id: request, first_tried }
+                .of(RemoveDirectory { name: name(PLACES[*place]), when_empty: *when_empty })
+                .into()
         }
         Step::Late { nonce, reports } => {
             let file = file(*nonce);
@@ -218,7 +215,10 @@ fn command(step: &Step, model: &Model, log: &[Entry]) -> Command {
             let receipts = told.iter().filter_map(|told| receipt(told, model)).collect();
             RecordReceipts { reporter: NodeId(*reporter), incarnation: Incarnation(1), receipts }.into()
         }
-        Step::Again { step } => log[step.index(log.len())].command.clone(),
+        Step::Again { step } => {
+            let Entry { request, command, .. } = log[step.index(log.len())].clone();
+            Proposal { request, command }
+        }
         Step::Reclaim => ReclaimSpace::default().into(),
         Step::Wait { .. } => Tick.into(),
     }
@@ -246,7 +246,16 @@ fn receipt(told: &ReportedChunk, model: &Model) -> Option<Receipt> {
     Some(Receipt { mark, chunk, epoch: Epoch(told.epoch.unwrap_or(epoch)), copy, outcome })
 }
 
-fn expected(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
+fn expected(model: &mut Model, Proposal { request, command }: &Proposal) -> Result<Outcome, Refusal> {
+    if let Some(kept) = request.map(|key| model.kept(key)).transpose()?.flatten() {
+        return if kept.is_of(command) { Ok(kept) } else { Err(Refusal::Malformed) };
+    }
+    let outcome = execute(model, command)?;
+    model.answers.extend(request.map(|key| (key.id, (model.now, outcome.clone()))));
+    Ok(outcome)
+}
+
+fn execute(model: &mut Model, command: &Command) -> Result<Outcome, Refusal> {
     match command {
         Command::CreateUpload(CreateUpload { request, nodes, .. }) => {
             model.create(request, nodes).map(Outcome::CreateUpload)
@@ -320,7 +329,7 @@ fn check(machine: &Machine, model: &Model) -> Result<(), TestCaseError> {
     prop_assert_eq!(totals.files, visible.len() as u64);
     prop_assert_eq!(totals.file_bytes, visible.iter().map(|info| info.size).sum::<u64>());
     prop_assert_eq!(totals.open_uploads, open as u64);
-    prop_assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == 6).count(), open);
+    prop_assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == NONCES.number()).count(), open);
     check_derived(machine, model)
 }
 
@@ -370,13 +379,15 @@ fn check_derived(machine: &Machine, model: &Model) -> Result<(), TestCaseError> 
     prop_assert_eq!(counted, entries.collect::<BTreeMap<_, _>>());
     prop_assert_eq!(listed, uploads);
     let totals = counters(&machine.state).unwrap();
+    let bounds = REQUEST_ORDER.bounds(&machine.state).unwrap();
     let numbers: Vec<u64> = order.iter().map(|(number, _)| *number).collect();
-    prop_assert_eq!(numbers, (totals.first_request..totals.first_request + totals.requests).collect::<Vec<_>>());
+    prop_assert_eq!(numbers, (bounds.first..bounds.next).collect::<Vec<_>>());
     let ages: Option<Vec<ClusterTime>> = order.iter().map(|(_, request)| ages.remove(request)).collect();
     let ages = ages.expect("a result of each request");
     prop_assert!(ages.is_sorted());
-    prop_assert!(ages.first().is_none_or(|oldest| *oldest == totals.oldest_request));
-    prop_assert_eq!(totals.request_bytes, machine.bytes_of(&[8, 9]) as u64);
+    prop_assert_eq!(ages.first().copied(), totals.oldest_request);
+    let stored = machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()]) as u64;
+    prop_assert!((stored..=stored + 32 * ages.len() as u64).contains(&totals.request_bytes));
     Ok(())
 }
 

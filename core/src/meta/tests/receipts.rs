@@ -39,7 +39,7 @@ pub fn copy(machine: &mut Machine, file: FileId, index: u32, target: u64, incarn
 }
 
 fn counters(machine: &Machine) -> Counters {
-    super::super::record::read(&machine.state, &super::super::key::COUNTERS).unwrap().unwrap()
+    super::counters(&machine.state).unwrap()
 }
 
 /// Returns the id of each node with copies, the mask of its chunks, and the mask of its checked chunks.
@@ -97,7 +97,7 @@ fn obsolete_receipts_are_ignored() {
     let mut machine = Machine::with_nodes(4);
     let file = machine.upload("a", 1).file;
     machine.register(4, 50, 4).unwrap();
-    let before = machine.state.pairs.iter().filter(|(key, _)| key[0] != 1).count();
+    let before = machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
     let good = made(file, 0, 3, 1, None);
     let wrong = OrderOutcome::Done { read_back: checksum(0, 7) };
     for (why, receipt) in [
@@ -116,7 +116,7 @@ fn obsolete_receipts_are_ignored() {
         assert_eq!(holders(&machine, file), [(1, 1, 0), (2, 1, 0)], "{why}");
         assert_eq!(counters(&machine).receipts_passed_over, passed_over + 1, "{why}");
     }
-    assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != 1).count(), before);
+    assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(), before);
     record(&mut machine, 1, vec![good]);
     assert_eq!(holders(&machine, file), [(1, 1, 1), (2, 1, 0), (3, 1, 0)]);
 }
@@ -228,17 +228,13 @@ fn copies_that_replace_each_other_both_count() {
 fn the_newest_receipts_are_kept() {
     let mut machine = Machine::with_nodes(4);
     let file = machine.upload("a", 1).file;
-    let key = super::super::key::COUNTERS;
-    let mut before = counters(&machine);
-    before.next_receipt = RECEIPTS_KEPT_MAX - 1;
-    machine.state.pairs.insert(key.to_vec(), super::super::record::Record::to_bytes(&before));
-    machine.state.pairs.insert(super::super::key::receipt(0), vec![1]);
     record(&mut machine, 1, vec![made(file, 0, 3, 1, None)]);
-    assert!(machine.state.pairs.contains_key(&super::super::key::receipt(0)[..]));
+    machine.tamper(|state| RECEIPTS.skip_to(state, RECEIPTS_KEPT_MAX).unwrap());
+    assert!(RECEIPTS.referred(&machine.state, 0).is_ok());
     record(&mut machine, 1, vec![made(file, 0, 4, 1, Some(2))]);
-    assert!(!machine.state.pairs.contains_key(&super::super::key::receipt(0)[..]));
+    assert!(RECEIPTS.referred(&machine.state, 0).is_err());
     let numbers: Vec<u64> = receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
-    assert_eq!(numbers, [RECEIPTS_KEPT_MAX - 1, RECEIPTS_KEPT_MAX]);
+    assert_eq!(numbers, [RECEIPTS_KEPT_MAX]);
 }
 
 #[test]
@@ -248,6 +244,6 @@ fn an_entry_full_of_receipts_fits_the_log() {
     let receipt = Receipt { mark, epoch: Epoch(u32::MAX), ..receipt };
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];
     let command = RecordReceipts { reporter: NodeId(u64::MAX), incarnation: Incarnation(1), receipts };
-    let entry = Entry { leadership: Default::default(), time: ClusterTime(u64::MAX), command: command.into() };
+    let entry = Entry::new(ClusterTime(u64::MAX), Default::default(), Caller::Cluster, command);
     assert!(wire::encode(&entry).len() < COMMAND_BYTES_MAX);
 }

@@ -8,8 +8,16 @@ use crate::limit::{
 use proptest::prelude::*;
 
 /// The tables with the content of files.
-const CONTENT: [u8; 8] =
-    [key::FILE, key::GROUP, key::NONCE, key::PLACED_ON, key::EXTENT, key::USED_BY, key::UNUSED, key::REMOVED];
+const CONTENT: [u8; 8] = [
+    FILES.number(),
+    GROUPS.number(),
+    NONCES.number(),
+    PLACED_ON.number(),
+    EXTENTS.number(),
+    USES.number(),
+    UNUSED.number(),
+    REMOVED.number(),
+];
 
 fn reclaim_once(machine: &mut Machine, deleted_before: u64) -> bool {
     let command = ReclaimSpace { deleted_before, ..ReclaimSpace::default() };
@@ -57,11 +65,14 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     reclaim(&mut machine, 0);
     assert_eq!(freed(&machine), [kept]);
     reclaim(&mut machine, u64::MAX);
-    machine
-        .state
-        .pairs
-        .retain(|own, _| ![key::REQUEST, key::REQUEST_ORDER].contains(&own[0]) && own[..] != key::COUNTERS);
-    assert!(machine.state.pairs.keys().eq(empty.keys().filter(|own| own[..] != key::COUNTERS)), "nothing is left");
+    machine.state.pairs.retain(|own, _| {
+        ![REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number()].contains(&own[0])
+            && own[..] != COUNTERS.encode(&())
+    });
+    assert!(
+        machine.state.pairs.keys().eq(empty.keys().filter(|own| own[..] != COUNTERS.encode(&()))),
+        "nothing is left"
+    );
 }
 
 #[test]
@@ -136,7 +147,7 @@ fn large_files_and_many_files_are_freed_in_steps() {
     reclaim(&mut machine, page.next);
     assert_eq!(freed(&machine).len(), 101);
     reclaim(&mut machine, end);
-    assert_eq!(machine.bytes_of(&CONTENT) + machine.bytes_of(&[key::FREED]), 0);
+    assert_eq!(machine.bytes_of(&CONTENT) + machine.bytes_of(&[FREED.number()]), 0);
 }
 
 #[test]
@@ -168,11 +179,11 @@ fn after_a_recovery_the_list_continues_with_other_numbers() {
     machine.delete(1, by_name("a")).unwrap();
     machine.now += delete_grace_ms();
     reclaim(&mut machine, 0);
-    let before = counters(&machine.state).unwrap().next_freed;
+    let before = FREED.bounds(&machine.state).unwrap().next;
     let mut again = machine.clone();
     super::recovery::recover(&mut machine, 1_800_000_000);
     super::recovery::recover(&mut again, 1_800_000_060);
-    let next = |machine: &Machine| counters(&machine.state).unwrap().next_freed;
+    let next = |machine: &Machine| FREED.bounds(&machine.state).unwrap().next;
     assert!(next(&again) > next(&machine) + 1_000_000, "another recovery from the same copy");
     assert_eq!(freed(&machine), [old], "storage nodes may not have deleted it yet");
     machine.now = time(&machine.state).unwrap().0;
@@ -259,7 +270,7 @@ proptest! {
         prop_assert_eq!(freed.into_iter().collect::<BTreeSet<_>>(), uploaded);
         reclaim(&mut machine, u64::MAX);
         let totals = counters(&machine.state).unwrap();
-        prop_assert_eq!((totals.freed_bytes, totals.removed_bytes, machine.bytes_of(&[key::FREED])), (0, 0, 0));
+        prop_assert_eq!((totals.freed_bytes, totals.removed_bytes, machine.bytes_of(&[FREED.number()])), (0, 0, 0));
         prop_assert_eq!(machine.bytes_of(&CONTENT), 0);
     }
 }

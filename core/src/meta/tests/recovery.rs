@@ -30,7 +30,7 @@ fn ids_are_not_used_again_and_files_stay() {
     assert!(next.file > lost.file);
     let (cluster, _) = cluster(&copy.state).unwrap().unwrap();
     assert_eq!(cluster.history.number(), 1_800_000_000);
-    let record: record::ClusterRecord = record::read(&copy.state, &key::CLUSTER).unwrap().unwrap();
+    let record = CLUSTER.referred(&copy.state, ()).unwrap();
     assert_eq!(record.skipped.len(), 1);
     assert!(record.skipped[0].contains(&lost.file) && !record.skipped[0].contains(&next.file));
     // Another recovery from the same copy a minute later continues with other ids.

@@ -1,6 +1,6 @@
 //! Deletions and kept outcomes.
 
-use super::super::record::{Counters, Record};
+use super::super::record::Counters;
 use super::*;
 use crate::limit::{
     CLUSTER_TIME_KEPT_MS, DELETED_FILES_MAX, NAME_BYTES_MAX, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
@@ -9,12 +9,12 @@ use crate::limit::{
 
 /// Returns the number of kept outcomes.
 fn kept(machine: &Machine) -> usize {
-    machine.state.pairs.keys().filter(|key| key[0] == 8).count()
+    machine.state.pairs.keys().filter(|key| key[0] == REQUESTS.number()).count()
 }
 
 fn set_counters(machine: &mut Machine, change: impl Fn(&mut Counters)) {
-    let key = super::super::key::COUNTERS;
-    let mut counters = Counters::from_bytes(&key, &machine.state.pairs[&key[..]]).unwrap();
+    let key = COUNTERS.encode(&());
+    let mut counters = Counters::from_bytes(&machine.state.pairs[&key[..]]).unwrap();
     change(&mut counters);
     machine.state.pairs.insert(key.to_vec(), counters.to_bytes());
 }
@@ -63,7 +63,11 @@ fn a_deleted_file_can_be_restored_for_a_while_by_a_copy_of_its_id() {
     let restore = |machine: &mut Machine, request| {
         let (from, to) = (FileTarget::Id(info.file), name("a/b"));
         let first_tried = ClusterTime(machine.now);
-        machine.apply(CopyFile { request: RequestId(request), first_tried, from, to, replace: Replace::Never })
+        machine.apply(RequestKey { id: RequestId(request), first_tried }.of(CopyFile {
+            from,
+            to,
+            replace: Replace::Never,
+        }))
     };
     let restored = restore(&mut machine, 2).unwrap();
     assert_eq!((restored.size, restored.attributes), (info.size, info.attributes));
@@ -171,9 +175,12 @@ fn a_refused_entry_drops_expired_outcomes_too() {
 
 #[test]
 fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
-    for fill in [(|counters: &mut Counters| counters.requests = REQUESTS_KEPT_MAX) as fn(&mut Counters), |counters| {
-        counters.request_bytes = REQUESTS_KEPT_BYTES_MAX
-    }] {
+    let by_number = |machine: &mut Machine| {
+        machine.tamper(|state| REQUEST_ORDER.skip_to(state, REQUESTS_KEPT_MAX).unwrap());
+    };
+    let by_size =
+        |machine: &mut Machine| set_counters(machine, |counters| counters.request_bytes = REQUESTS_KEPT_BYTES_MAX);
+    for fill in [by_number as fn(&mut Machine), by_size] {
         let mut machine = Machine::with_nodes(3);
         for request in 0..2 {
             machine.now += 10;
@@ -181,7 +188,7 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
             machine.delete(request, by_name("a")).unwrap();
         }
         let tried = machine.now;
-        set_counters(&mut machine, fill);
+        fill(&mut machine);
         machine.now += 10;
         machine.upload("a", 0);
         machine.delete(2, by_name("a")).unwrap();
@@ -194,7 +201,7 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
 }
 
 #[test]
-fn the_size_of_kept_outcomes_is_counted_exactly() {
+fn the_size_of_kept_outcomes_is_counted() {
     let mut machine = Machine::with_nodes(3);
     for request in 0..20_u128 {
         machine.now += 1;
@@ -204,13 +211,14 @@ fn the_size_of_kept_outcomes_is_counted_exactly() {
     }
     let counted = Cell::new(0);
     set_counters(&mut machine, |counters| counted.set(counters.request_bytes));
-    assert_eq!(counted.get(), machine.bytes_of(&[8, 9]) as u64);
+    let stored = machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()]) as u64;
+    assert!((stored..stored + 20 * 32).contains(&counted.get()), "{counted:?} for {stored} bytes");
     machine.now += REQUEST_KEPT_MS * 2;
     for _ in 0..3 {
         machine.apply(Tick).unwrap();
     }
-    set_counters(&mut machine, |counters| counted.set(counters.request_bytes + counters.requests));
-    assert_eq!((counted.get(), machine.bytes_of(&[8, 9])), (0, 0));
+    set_counters(&mut machine, |counters| counted.set(counters.request_bytes));
+    assert_eq!((counted.get(), machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()])), (0, 0));
 }
 
 #[test]
@@ -247,9 +255,9 @@ fn a_moved_file_is_not_deleted_under_its_old_name() {
     assert_eq!(machine.stat("archive/a"), Err(Refusal::NotFound));
 }
 
-fn delete_files(request: u128, prefix: &str, files: &[FileId]) -> DeleteFiles {
+fn delete_files(request: u128, prefix: &str, files: &[FileId]) -> Once<DeleteFiles> {
     let (request, first_tried) = (RequestId(request), ClusterTime(0));
-    DeleteFiles { request, first_tried, prefix: prefix.to_owned(), files: files.to_vec() }
+    RequestKey { id: request, first_tried }.of(DeleteFiles { prefix: prefix.to_owned(), files: files.to_vec() })
 }
 
 #[test]

@@ -52,8 +52,12 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
         machine.state.gets.set(0);
         machine.state.scan_limit_max.set(0);
         let (request, first_tried) = (RequestId(1), ClusterTime(0));
-        let command = MoveName { replaces: false, request, first_tried, from: name("a/b"), to: name("c/d") }.into();
-        let entry = Entry { leadership: Default::default(), time: ClusterTime(0), command };
+        let command = RequestKey { id: request, first_tried }.of(MoveName {
+            replaces: false,
+            from: name("a/b"),
+            to: name("c/d"),
+        });
+        let entry = Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command);
         let change = apply(&machine.state, &entry).unwrap();
         change.outcome.unwrap();
         (change.changes.len(), machine.state.gets.get(), machine.state.scan_limit_max.get())
@@ -97,13 +101,11 @@ fn a_refused_move_changes_nothing() {
 fn a_repeated_move_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
     let moved = FileInfo { name: name("b"), ..machine.upload("a", 0) };
-    let command = MoveName {
+    let command = RequestKey { id: RequestId(1), first_tried: ClusterTime(0) }.of(MoveName {
         replaces: false,
-        request: RequestId(1),
-        first_tried: ClusterTime(0),
         from: name("a"),
         to: name("b"),
-    };
+    });
     let done = Ok(MovedName::File(moved));
     assert_eq!(machine.apply(command.clone()), done);
     let other = machine.upload("a", 1);
@@ -112,7 +114,8 @@ fn a_repeated_move_is_executed_once() {
     // A request id is valid for one request.
     assert_eq!(machine.delete(1, by_name("a")), Err(Refusal::Malformed));
     let change = crate::settings::SettingChange { key: crate::settings::SettingKey::Replication, value: 2 };
-    let request = ChangeSettings { request: RequestId(1), first_tried: ClusterTime(0), changes: vec![change] };
+    let request =
+        RequestKey { id: RequestId(1), first_tried: ClusterTime(0) }.of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
     machine.now = REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));

@@ -1,6 +1,6 @@
 //! Resuming an interrupted upload.
 
-use super::super::record::{FileRecord, Record};
+use super::super::record::FileRecord;
 use super::*;
 use crate::limit::{OPEN_UPLOADS_PER_NAME_MAX, RESUME_CANDIDATES_MAX};
 use crate::wire::metadata::{LocateUpload, RecordedChunk, ResumedUpload, UploadDifference};
@@ -50,7 +50,11 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
     assert_eq!((info.file, info.size), (file, SIZE));
     nothing_is_resumed(&mut machine, resume_request(3, "b", SIZE), FoundUpload::Nothing);
     assert_eq!(machine.apply(resume_request(3, "a", SIZE)), Err(Refusal::NameExists));
-    assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == 16).count(), 0, "nothing is left of it");
+    assert_eq!(
+        machine.state.pairs.keys().filter(|key| key[0] == OPEN_UPLOADS.number()).count(),
+        0,
+        "nothing is left of it"
+    );
 }
 
 #[test]
@@ -93,8 +97,8 @@ fn a_source_that_is_compared_may_have_another_modification_time() {
     nothing_is_resumed(&mut machine, other_size, FoundUpload::Other(UploadDifference::Size));
     let told = machine.apply(request);
     assert!(matches!(told, Ok(FoundUpload::Resumed(ref resumed)) if resumed.file == file), "{told:?}");
-    let record = machine.state.pairs[&key::file(file)[..]].clone();
-    assert_eq!(FileRecord::from_bytes(&key::file(file), &record).unwrap().attributes, WallTime(1).into());
+    let record = machine.state.pairs[&FILES.encode(&file)[..]].clone();
+    assert_eq!(FileRecord::from_bytes(&record).unwrap().attributes, WallTime(1).into());
 }
 
 #[test]

@@ -46,11 +46,11 @@ fn one_entry_gives_the_same_state_as_a_whole_upload() {
         let mut counters = counters(&machine.state).unwrap();
         counters.next_file.0 += 1;
         counters.reserved[0].ids = file..counters.next_file;
-        machine.state.pairs.insert(key::COUNTERS.to_vec(), record::Record::to_bytes(&counters));
+        machine.state.pairs.insert(COUNTERS.encode(&()), Record::to_bytes(&counters));
         assert_eq!(machine.apply(command).unwrap(), expected);
-        usual.state.pairs.remove(&key::COUNTERS[..]);
+        usual.state.pairs.remove(&COUNTERS.encode(&())[..]);
         let mut pairs = machine.state.pairs.clone();
-        pairs.remove(&key::COUNTERS[..]);
+        pairs.remove(&COUNTERS.encode(&())[..]);
         assert_eq!(pairs, usual.state.pairs);
     }
     assert_eq!(machine.totals(), [2, 18, 0, 3]);
@@ -72,7 +72,7 @@ fn a_file_is_stored_once() {
     let reclaim = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
     while machine.apply(reclaim.clone()).unwrap() {}
     machine.apply(ReclaimSpace { deleted_before: 1, ..reclaim }).unwrap();
-    assert!(!machine.state.pairs.contains_key(&key::file(file)));
+    assert!(!machine.state.pairs.contains_key(&FILES.encode(&file)));
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
 

@@ -162,7 +162,11 @@ fn copies_that_are_not_on_the_disk_are_found() {
 fn set_copies(machine: &mut Machine, copies: u8) {
     let (request, first_tried) = (RequestId(copies.into()), ClusterTime(0));
     machine
-        .apply(SetReplication { request, first_tried, name: name("a"), copies: Some(copies), now: WallTime(0) })
+        .apply(RequestKey { id: request, first_tried }.of(SetReplication {
+            name: name("a"),
+            copies: Some(copies),
+            now: WallTime(0),
+        }))
         .unwrap();
 }
 

@@ -161,7 +161,7 @@ fn groups_placed_in_advance_are_limited_and_deleted_by_the_commit() {
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.allocate(request, &[1, 2]).unwrap();
     machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == 5).count(), 1);
+    assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == GROUPS.number()).count(), 1);
     assert_eq!(machine.locate(file).len(), 1);
 }
 
@@ -219,15 +219,12 @@ fn a_request_with_too_many_reports_is_malformed() {
 #[test]
 fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
     let reports = vec![report(0, 1, vec![chunk(0, 1, 0, &[u64::MAX; 30_000])])];
-    let command = commit_request(FileId(1), 1, 1, reports).into();
+    let command = commit_request(FileId(1), 1, 1, reports);
     assert_eq!(
-        Entry { leadership: Default::default(), time: ClusterTime(0), command }.check_size(),
+        Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).check_size(),
         Err(Refusal::TooLarge)
     );
-    assert_eq!(
-        Entry { leadership: Default::default(), time: ClusterTime(0), command: Tick.into() }.check_size(),
-        Ok(())
-    );
+    assert_eq!(Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, Tick).check_size(), Ok(()));
 }
 
 #[test]
@@ -262,7 +259,8 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
     let created = machine.apply(create(5)).unwrap();
     // The leader chooses another number for a retry, and the first one stays.
     assert_eq!(machine.apply(create(6)).unwrap(), created);
-    assert_eq!(Command::from(create(5)).request_digest(), Command::from(create(6)).request_digest());
+    let digest = |command| Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).request_digest();
+    assert_eq!(digest(create(5)), digest(create(6)));
     let blob = created.first_group.unwrap().blob;
     assert_eq!(blob, BlobId { file: created.file, random: 5 });
 

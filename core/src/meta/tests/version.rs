@@ -117,7 +117,7 @@ fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_delet
     machine.now += 1;
     assert_eq!(commit(&mut machine, first, 1), Ok(told));
     assert_eq!(commit(&mut machine, first, 9), Err(Refusal::UploadGone), "only its writer is answered");
-    let counters = &super::super::key::COUNTERS[..];
+    let counters = &COUNTERS.encode(&())[..];
     let changed = machine.state.pairs.iter().filter(|(key, value)| before.get(*key) != Some(value));
     assert!(changed.map(|(key, _)| &key[..]).eq([counters]), "nothing but time has changed");
     machine.delete(1, by_name("a")).unwrap();

@@ -1,10 +1,9 @@
 //! Changes of the attributes of files and directories.
 
 use super::{FileAttributes, FileMode, FileTarget};
-use crate::id::RequestId;
 use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime};
+use crate::time::FileTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -81,10 +80,6 @@ impl ExtendedAttributes {
 /// Changes the attributes of a file or directory. The directory then stays when it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAttributes {
-    /// A random id of this request. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time before the first try.
-    pub first_tried: ClusterTime,
     /// The name of a file or directory, or the id of a file that has a name.
     pub target: FileTarget,
     /// The new time, permissions and owner.

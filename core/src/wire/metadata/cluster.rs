@@ -3,7 +3,7 @@
 use super::NodeMode;
 use crate::capacity::UsableSpace;
 use crate::health::Problem;
-use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, RequestId, StoreId};
+use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
@@ -39,10 +39,6 @@ pub struct Leadership {
 /// Adds a metadata node to the cluster. It gets its vote when it has caught up. The node must be running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddMetadataNode {
-    /// A random id of this change. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, as in [`ChangeSettings`].
-    pub first_tried: ClusterTime,
     /// The id and the address of the new node.
     pub node: NodeAddress,
 }
@@ -50,10 +46,6 @@ pub struct AddMetadataNode {
 /// Removes a metadata node from the cluster. Does nothing if the cluster has no such node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveMetadataNode {
-    /// A random id of this change. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, as in [`ChangeSettings`].
-    pub first_tried: ClusterTime,
     /// The id of the node.
     pub node: NodeId,
 }
@@ -397,11 +389,6 @@ pub struct ShowSettings {}
 /// Changes settings of the cluster: all requested ones or none. The reply has the settings after the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSettings {
-    /// A random id of this change. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`]. It may be slightly too early. If
-    /// it is too long ago, the request is refused, because the leader cannot tell whether an earlier try was executed.
-    pub first_tried: ClusterTime,
     /// The new values. There must be at least one, and each setting can appear only once.
     pub changes: Vec<SettingChange>,
 }

@@ -1,9 +1,7 @@
 //! Requests that create and remove directories.
 
 use super::FileAttributes;
-use crate::id::RequestId;
 use crate::name::FileName;
-use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 
 /// Creates a directory, and the directories in its path that do not exist. It stays when it is empty. If the directory
@@ -11,11 +9,6 @@ use serde::{Deserialize, Serialize};
 /// explicitly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MakeDirectory {
-    /// A random id of this request. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`](super::ShowTime). It may be
-    /// slightly too early.
-    pub first_tried: ClusterTime,
     /// The name of the directory, without a slash at the end.
     pub name: FileName,
     /// The modification time and the permissions of the directory.
@@ -27,11 +20,6 @@ pub struct MakeDirectory {
 /// Removes a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveDirectory {
-    /// A random id of this request. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`](super::ShowTime). It may be
-    /// slightly too early.
-    pub first_tried: ClusterTime,
     /// The name of the directory, without a slash at the end.
     pub name: FileName,
     /// What happens if the directory is not empty. If true, it is removed together with its last entry. If false, the

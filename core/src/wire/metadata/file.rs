@@ -2,10 +2,10 @@
 
 use super::{ExtendedAttributes, FileOwner, Lineage, Replace, Revision};
 use crate::checksum::Digest;
-use crate::id::{BlobId, Epoch, FileId, GroupIndex, NodeId, RequestId};
+use crate::id::{BlobId, Epoch, FileId, GroupIndex, NodeId};
 use crate::mask::ChunkMask;
 use crate::name::FileName;
-use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::time::{FileTime, WallTime};
 use crate::token::Token;
 use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
@@ -149,10 +149,6 @@ pub struct Extent {
 /// Creates a file with the bytes of another one, without transferring them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyFile {
-    /// A random id of this request. A retry with the same id returns the first result.
-    pub request: RequestId,
-    /// The cluster time before the first try.
-    pub first_tried: ClusterTime,
     /// The file to copy.
     pub from: FileTarget,
     /// The name of the copy.
@@ -233,11 +229,6 @@ impl GroupHolder {
 /// Deletes a committed file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteFile {
-    /// A random id of this deletion. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`](super::ShowTime). It may be
-    /// slightly too early.
-    pub first_tried: ClusterTime,
     /// The name or the id of the file to delete.
     pub target: FileTarget,
 }
@@ -245,11 +236,6 @@ pub struct DeleteFile {
 /// Deletes several committed files that were listed. Returns the ids of those that it has deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteFiles {
-    /// A random id of this deletion. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`](super::ShowTime). It may be
-    /// slightly too early.
-    pub first_tried: ClusterTime,
     /// A file is deleted only if its name still begins with this text. This protects files that were moved in the meantime.
     pub prefix: String,
     /// The ids of the files, at most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX).
@@ -259,11 +245,6 @@ pub struct DeleteFiles {
 /// Moves a file or a directory to another name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveName {
-    /// A random id of this move. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, from [`ShowTime`](super::ShowTime). It may be
-    /// slightly too early.
-    pub first_tried: ClusterTime,
     /// The current name of the file or directory.
     pub from: FileName,
     /// The new name of the file or directory.

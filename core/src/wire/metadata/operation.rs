@@ -1,6 +1,6 @@
 //! Requests with which operators take storage nodes out of service, and find out what depends on them.
 
-use crate::id::{NodeId, RequestId};
+use crate::id::NodeId;
 use crate::name::FileName;
 use crate::repair::ScanCursor;
 use crate::time::ClusterTime;
@@ -55,10 +55,6 @@ impl fmt::Display for NodeMode {
 /// Changes the mode of a storage node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNodeMode {
-    /// A random id of this change. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, as in [`ChangeSettings`](super::ChangeSettings).
-    pub first_tried: ClusterTime,
     /// The id of the storage node.
     pub node: NodeId,
     /// The new mode.

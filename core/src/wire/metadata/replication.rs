@@ -1,17 +1,12 @@
 //! Requests about the number of copies of a file or directory.
 
-use crate::id::RequestId;
 use crate::name::FileName;
-use crate::time::{ClusterTime, WallTime};
+use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 /// Changes the number of copies of a file, or of the files that are uploaded below a directory from now on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReplication {
-    /// A random id of this change. A retry has the same id.
-    pub request: RequestId,
-    /// The cluster time when the client first tried this request, as in [`ChangeSettings`](super::ChangeSettings).
-    pub first_tried: ClusterTime,
     /// The name of the file or directory.
     pub name: FileName,
     /// The number of copies; absent for that of the directories above, or of the cluster.

@@ -6,7 +6,8 @@ use crate::raft::log_store::LogStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{LogEntry, Payload, TypeConfig, Vote, log_id};
 use dfs_core::id::ClusterId;
-use dfs_core::meta::{self, Command, Entry, Initialise, Tick};
+use dfs_core::meta::Caller;
+use dfs_core::meta::{self, Entry, Initialise, Proposal, Tick};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::TokenSecret;
@@ -45,8 +46,8 @@ impl Site {
     }
 }
 
-fn entry(term: u64, index: u64, command: impl Into<Command>) -> LogEntry {
-    let entry = Entry { leadership: Default::default(), time: ClusterTime(index), command: command.into() };
+fn entry(term: u64, index: u64, command: impl Into<Proposal>) -> LogEntry {
+    let entry = Entry::new(ClusterTime(index), Default::default(), Caller::Cluster, command);
     LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
 }
 

@@ -12,6 +12,7 @@ use crate::key_value::memory::MemoryStores;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, Incarnation};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
+use dfs_core::meta::Caller;
 use dfs_core::meta::{Entry, RecordCopies, Tick};
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::membership::LateReport;
@@ -52,7 +53,7 @@ impl Site {
 }
 
 fn tick(term: u64, index: u64) -> LogEntry {
-    let entry = Entry { leadership: Default::default(), time: ClusterTime(index), command: Tick.into() };
+    let entry = Entry::new(ClusterTime(index), Default::default(), Caller::Cluster, Tick);
     LogEntry { log_id: log_id(term, index), payload: Payload::Normal(entry) }
 }
 
@@ -192,11 +193,7 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     let command = RecordCopies { reporter: NODE, incarnation: Incarnation(1), reports: vec![report; 1000] };
     let large = |index| LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry {
-            leadership: Default::default(),
-            time: ClusterTime(0),
-            command: command.clone().into(),
-        }),
+        payload: Payload::Normal(Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command.clone())),
     };
     let bytes = read::encode_entry(&large(1)).len();
     let fitting = RAFT_APPEND_BYTES_MAX / bytes;

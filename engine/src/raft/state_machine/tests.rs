@@ -8,20 +8,17 @@ use crate::key_value::fjall::FjallStores;
 use crate::key_value::memory::MemoryStores;
 use crate::raft::types::log_id;
 use dfs_core::id::{BootId, ClusterId, NodeId, StoreId};
-use dfs_core::meta::{Command, Entry, Initialise, RegisterNode, Tick};
+use dfs_core::meta::Caller;
+use dfs_core::meta::{Entry, Initialise, Proposal, RegisterNode, Tick};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::token::TokenSecret;
 use dfs_transport::world::World;
 use std::ops::Bound;
 
-fn entry(index: u64, command: impl Into<Command>) -> LogEntry {
+fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
     LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry {
-            leadership: Default::default(),
-            time: ClusterTime(index * 10),
-            command: command.into(),
-        }),
+        payload: Payload::Normal(Entry::new(ClusterTime(index * 10), Default::default(), Caller::Cluster, command)),
     }
 }
 

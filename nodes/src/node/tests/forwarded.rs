@@ -1,6 +1,7 @@
 //! Requests that a metadata node forwards to the leader for a client.
 
 use super::*;
+use dfs_core::wire::metadata::RequestKey;
 use dfs_core::wire::metadata::{EntryPage, ForwardRequest, ListFiles, ServeForwarded};
 
 impl TestCluster {
@@ -32,7 +33,8 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     // A metadata node may send this request, but a client may not.
     assert_eq!(cluster.list_as(follower, &for_client(&for_client(&list))).await, refused);
     let (request, first_tried) = (dfs_core::id::RequestId(1), Default::default());
-    let remove = dfs_core::wire::metadata::RemoveMetadataNode { request, first_tried, node: NodeId(9) };
+    let remove =
+        RequestKey { id: request, first_tried }.of(dfs_core::wire::metadata::RemoveMetadataNode { node: NodeId(9) });
     assert_eq!(cluster.list_as(follower, &for_client(&remove)).await, refused);
     let twice = cluster.list_as(follower, &for_client(&ForwardRequest::new(&list))).await;
     assert_eq!(twice, Err(CallError::Refused(Refusal::Malformed)));

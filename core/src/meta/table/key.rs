@@ -1,0 +1,114 @@
+//! The parts of keys. Encoded keys have the same order as their values.
+
+use crate::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
+use crate::position::LeadershipId;
+use crate::time::ClusterTime;
+use std::cmp::Reverse;
+
+/// The key of a table, or a part of one. No encoded value begins with another one, so tuples keep the order too.
+pub trait Key: Sized {
+    /// Appends the value to a key.
+    fn write(&self, key: &mut Vec<u8>);
+
+    /// Takes a value from the start of `key`.
+    fn read(key: &mut &[u8]) -> Option<Self>;
+}
+
+/// The highest number that is encoded as a single byte. Higher first bytes state how many bytes follow.
+const SINGLE_BYTE_MAX: u8 = u8::MAX - size_of::<u64>() as u8;
+
+/// A small number is one byte. Others are their length, and their big-endian bytes without leading zeros.
+impl Key for u64 {
+    fn write(&self, key: &mut Vec<u8>) {
+        match u8::try_from(*self) {
+            Ok(small) if small <= SINGLE_BYTE_MAX => key.push(small),
+            _ => {
+                let digits = &self.to_be_bytes()[self.leading_zeros() as usize / 8..];
+                key.push(SINGLE_BYTE_MAX + digits.len() as u8);
+                key.extend_from_slice(digits);
+            }
+        }
+    }
+
+    fn read(key: &mut &[u8]) -> Option<u64> {
+        let first = *key.split_off_first()?;
+        let Some(count) = first.checked_sub(SINGLE_BYTE_MAX).filter(|count| *count > 0) else {
+            return Some(first.into());
+        };
+        Some(key.split_off(..usize::from(count))?.iter().fold(0, |number, digit| number << 8 | u64::from(*digit)))
+    }
+}
+
+/// These are random, so they keep their leading zeros.
+impl Key for u128 {
+    fn write(&self, key: &mut Vec<u8>) {
+        key.extend_from_slice(&self.to_be_bytes());
+    }
+
+    fn read(key: &mut &[u8]) -> Option<u128> {
+        key.split_off(..size_of::<u128>())?.try_into().ok().map(u128::from_be_bytes)
+    }
+}
+
+/// A NUL ends the text, so a stored text must not contain one.
+impl Key for String {
+    fn write(&self, key: &mut Vec<u8>) {
+        key.extend_from_slice(self.as_bytes());
+        key.push(0);
+    }
+
+    fn read(key: &mut &[u8]) -> Option<String> {
+        let text = key.split_off(..=key.iter().position(|byte| *byte == 0)?)?;
+        String::from_utf8(text[..text.len() - 1].to_vec()).ok()
+    }
+}
+
+/// Implements [`Key`] for a type that is stored as another one.
+macro_rules! stored_as {
+    ($($own:ty: $stored:ty, $to:expr, $from:expr;)+) => {$(
+        impl Key for $own {
+            fn write(&self, key: &mut Vec<u8>) {
+                let to: fn(&$own) -> $stored = $to;
+                to(self).write(key);
+            }
+
+            fn read(key: &mut &[u8]) -> Option<$own> {
+                let from: fn($stored) -> Option<$own> = $from;
+                from(<$stored>::read(key)?)
+            }
+        }
+    )+};
+}
+
+macro_rules! ids {
+    ($($id:ident($stored:ty)),+) => {
+        stored_as! { $($id: $stored, |id| id.0, |number| Some($id(number));)+ }
+    };
+}
+
+ids!(FileId(u64), DirectoryId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(u64), GroupIndex(u32));
+ids!(RequestId(u128), UploadNonce(u128));
+
+stored_as! {
+    u32: u64, |number| (*number).into(), |number| number.try_into().ok();
+    bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);
+    Reverse<FileId>: u64, |file| !file.0.0, |number| Some(Reverse(FileId(!number)));
+    Reverse<ClusterTime>: u64, |time| !time.0.0, |number| Some(Reverse(ClusterTime(!number)));
+}
+
+macro_rules! tuples {
+    ($(($($part:ident $position:tt),*))+) => {$(
+        #[allow(unused_variables, reason = "the empty tuple has no parts")]
+        impl<$($part: Key),*> Key for ($($part,)*) {
+            fn write(&self, key: &mut Vec<u8>) {
+                $(self.$position.write(key);)*
+            }
+
+            fn read(key: &mut &[u8]) -> Option<Self> {
+                Some(($($part::read(key)?,)*))
+            }
+        }
+    )+};
+}
+
+tuples! { () (A 0, B 1) (A 0, B 1, C 2) (A 0, B 1, C 2, D 3) }

@@ -1,0 +1,96 @@
+//! Reads consecutive rows of a table: one page, or in batches.
+
+use super::{Key, Record, Table};
+use crate::meta::error::StateError;
+use crate::meta::view::{Pairs, StateReader};
+use std::ops::{Bound, RangeBounds};
+
+/// Number of rows that a scan reads in its first batch. The batches double in size up to [`BATCH_MAX`].
+const BATCH_FIRST: usize = 8;
+const BATCH_MAX: usize = 128;
+
+/// Consecutive keys of one table.
+pub struct KeyRange<K, V> {
+    table: Table<K, V>,
+    start: Bound<Vec<u8>>,
+    end: Bound<Vec<u8>>,
+}
+
+impl<K: Key, V: Record> KeyRange<K, V> {
+    pub(super) fn new(table: Table<K, V>, keys: &impl RangeBounds<K>) -> Self {
+        let encode = |bound: Bound<&K>, outermost| match bound {
+            Bound::Unbounded => outermost,
+            bound => bound.map(|key| table.encode(key)),
+        };
+        let start = encode(keys.start_bound(), Bound::Included(vec![table.number]));
+        KeyRange { table, start, end: encode(keys.end_bound(), Bound::Excluded(vec![table.number + 1])) }
+    }
+
+    /// Leaves out the keys up to a cursor from [`Table::encode`], if there is one. No cursor leads out of the range.
+    pub fn after(mut self, cursor: Option<&[u8]>) -> Self {
+        if let (Some(cursor), Bound::Included(start) | Bound::Excluded(start)) = (cursor, &self.start)
+            && *cursor >= start[..]
+        {
+            self.start = Bound::Excluded(cursor.to_vec());
+        }
+        self
+    }
+
+    /// Leaves out the keys up to `last`, if there is one.
+    pub fn after_key(self, last: Option<K>) -> Self {
+        let cursor = last.map(|last| self.table.encode(&last));
+        self.after(cursor.as_deref())
+    }
+
+    /// Returns the first `limit` rows.
+    pub fn rows(&self, view: &dyn StateReader, limit: usize) -> Result<Vec<(K, V)>, StateError> {
+        self.pairs(view, limit)?.iter().map(|(key, value)| Ok(self.table.decode(key, value)?)).collect()
+    }
+
+    /// Returns the first `limit` keys.
+    pub fn keys(&self, view: &dyn StateReader, limit: usize) -> Result<Vec<K>, StateError> {
+        self.pairs(view, limit)?.iter().map(|(key, _)| Ok(self.table.decode_key(key)?)).collect()
+    }
+
+    /// Starts to read rows one by one.
+    pub fn scan(self) -> RowScan<K, V> {
+        RowScan { rest: self, batch: Pairs::new(), batch_size: BATCH_FIRST, is_read: false }
+    }
+
+    fn pairs(&self, view: &dyn StateReader, limit: usize) -> Result<Pairs, StateError> {
+        view.scan(self.start.as_ref().map(Vec::as_slice), self.end.as_ref().map(Vec::as_slice), limit)
+    }
+}
+
+/// Reads rows in batches. The first batches are small, because most listings are short.
+pub struct RowScan<K, V> {
+    rest: KeyRange<K, V>,
+    /// The rows of the current batch that were not returned yet, in reverse order.
+    batch: Pairs,
+    batch_size: usize,
+    is_read: bool,
+}
+
+impl<K: Key, V: Record> RowScan<K, V> {
+    /// Returns the next row, or `None` at the end of the range.
+    pub fn next(&mut self, view: &dyn StateReader) -> Result<Option<(K, V)>, StateError> {
+        if self.batch.is_empty() && !self.is_read {
+            self.batch = self.rest.pairs(view, self.batch_size)?;
+            self.is_read = self.batch.len() < self.batch_size;
+            self.batch_size = (self.batch_size * 2).min(BATCH_MAX);
+            if let Some((last, _)) = self.batch.last() {
+                self.rest.start = Bound::Excluded(last.clone());
+            }
+            self.batch.reverse();
+        }
+        Ok(self.batch.pop().map(|(key, value)| self.rest.table.decode(&key, &value)).transpose()?)
+    }
+
+    /// Drops the rows that were read ahead, to save memory. The scan reads them again.
+    pub fn drop_batch(&mut self) {
+        if let Some((next, _)) = self.batch.pop() {
+            self.rest.start = Bound::Included(next);
+            (self.batch, self.batch_size, self.is_read) = (Pairs::new(), BATCH_FIRST, false);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Tests keys, versions, ranges and queues.
+
+use super::*;
+use crate::id::FileId;
+use crate::meta::tests::Memory;
+use proptest::prelude::*;
+use serde::Deserialize;
+use std::cmp::Reverse;
+
+const NUMBERS: Table<u64, FileId> = Table::new(2, "numbers");
+const NEIGHBOURS: [Table<u64, FileId>; 2] = [Table::new(1, "before"), Table::new(3, "after")];
+const QUEUE: Queue<FileId> = Queue::new(NUMBERS, Table::new(9, "bounds"));
+
+fn change(memory: &mut Memory, change: impl FnOnce(&mut StateOverlay<'_>)) {
+    let mut state = StateOverlay::new(memory);
+    change(&mut state);
+    memory.write(state.into_changes());
+}
+
+fn filled() -> Memory {
+    let mut memory = Memory::default();
+    for table in NEIGHBOURS.into_iter().chain([NUMBERS]) {
+        change(&mut memory, |state| (0..1002).for_each(|number| table.put(state, number, &FileId(number))));
+    }
+    memory
+}
+
+type MixedKey = (String, u64, Reverse<FileId>, (bool, u128));
+
+fn mixed_keys() -> impl Strategy<Value = MixedKey> {
+    let number = || (any::<u64>(), 0..64_u32).prop_map(|(number, shift)| number >> shift);
+    ("[a/é]{0,2}", number(), number().prop_map(|number| Reverse(FileId(number))), any::<(bool, u128)>())
+}
+
+proptest! {
+    #[test]
+    fn keys_keep_their_order_and_are_read_back(a in mixed_keys(), b in mixed_keys()) {
+        let table: Table<MixedKey, ()> = Table::new(1, "mixed");
+        prop_assert_eq!(table.encode(&a).cmp(&table.encode(&b)), a.cmp(&b));
+        prop_assert_eq!(table.decode_key(&table.encode(&a)), Ok(a.clone()));
+        let encoded = table.encode(&a);
+        prop_assert!(table.decode_key(&encoded[..encoded.len() - 1]).is_err());
+        prop_assert!(table.decode_key(&[encoded, vec![0]].concat()).is_err());
+    }
+}
+
+#[test]
+fn older_versions_are_converted_and_later_ones_are_refused() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Grown(FileId, bool);
+
+    impl Record for Grown {
+        const VERSION: u8 = 2;
+
+        fn from_older(_: u8, bytes: &[u8]) -> Option<Grown> {
+            Some(Grown(wire::decode(bytes).ok()?, false))
+        }
+    }
+
+    assert_eq!(Grown::from_bytes(&FileId(7).to_bytes()), Some(Grown(FileId(7), false)));
+    assert_eq!(Grown::from_bytes(&Grown(FileId(7), true).to_bytes()), Some(Grown(FileId(7), true)));
+    assert_eq!(FileId::from_bytes(&[2, 7]), None);
+}
+
+#[test]
+fn no_cursor_leads_out_of_a_range() {
+    let memory = filled();
+    let first = |cursor: &[u8]| NUMBERS.range(10..20).after(Some(cursor)).keys(&memory, 1).unwrap();
+    assert_eq!(first(&NUMBERS.encode(&10)), [11]);
+    assert_eq!(first(&NEIGHBOURS[0].encode(&15)), [10]);
+    assert_eq!(first(&NEIGHBOURS[1].encode(&15)), []);
+    assert_eq!(NUMBERS.range(..).keys(&memory, 5000).unwrap().len(), 1002);
+}
+
+#[test]
+fn a_scan_reads_every_row_of_its_range_once() {
+    let memory = filled();
+    for count in [0, 1, 7, 8, 9, 24, 500, 990] {
+        let (mut scan, mut found) = (NUMBERS.range(10..10 + count).scan(), Vec::new());
+        while let Some((key, value)) = scan.next(&memory).unwrap() {
+            assert_eq!(key, value.0);
+            if found.len() % 3 == 0 {
+                scan.drop_batch();
+            }
+            found.push(key);
+        }
+        assert!(found.into_iter().eq(10..10 + count));
+    }
+}
+
+#[test]
+fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
+    let mut memory = Memory::default();
+    change(&mut memory, |state| (0..100).for_each(|number| QUEUE.push_within(state, &FileId(number), 3).unwrap()));
+    change(&mut memory, |state| {
+        QUEUE.pop(state, 97).unwrap();
+        QUEUE.skip_to(state, 500).unwrap();
+        QUEUE.push(state, &FileId(500)).unwrap();
+    });
+    memory.touched.set(0);
+    assert_eq!(QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(), [98, 99, 500].map(|number| (number, FileId(number))));
+    assert_eq!(memory.touched.get(), 4, "the bounds and three rows");
+}

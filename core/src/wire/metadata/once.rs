@@ -1,0 +1,31 @@
+//! Requests that must take effect exactly once.
+
+use crate::id::RequestId;
+use crate::time::ClusterTime;
+use serde::{Deserialize, Serialize};
+
+/// Identifies a request and all its retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestKey {
+    /// A random id.
+    pub id: RequestId,
+    /// The cluster time when the client first tried the request, from [`ShowTime`](super::ShowTime). It may be slightly too
+    /// early. If it is too long ago, the request is refused, because the leader cannot tell whether an earlier try was executed.
+    pub first_tried: ClusterTime,
+}
+
+/// A request with its key. A retry gets the result of the try that was executed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Once<R> {
+    /// The same in every try.
+    pub key: RequestKey,
+    /// What to do.
+    pub request: R,
+}
+
+impl RequestKey {
+    /// Returns a request with this key.
+    pub fn of<R>(self, request: R) -> Once<R> {
+        Once { key: self, request }
+    }
+}

@@ -30,6 +30,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 const FORKED_ENTRIES: u64 = 30;
 /// Maximum time from the start of the storage nodes until old metadata has stopped.
 const NOTICED_WITHIN: Duration = Duration::from_secs(15);
+/// Maximum number of attempts to read a backup.
+const BACKUP_TRIES_MAX: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Loses the metadata cluster after some changes, and recovers it on `survivor` as it was before them: from a backup, or from the
@@ -154,7 +156,18 @@ fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<R
     Ok(RecoverySource::Backup(file))
 }
 
-async fn read_backup(client: &Client) -> Result<Vec<u8>, AnyError> {
+/// Reads a backup. Like `dfs-cli`, starts again if the leader or its snapshot changes meanwhile.
+async fn read_backup(client: &Client) -> Result<Vec<u8>, ClientError> {
+    for _ in 1..BACKUP_TRIES_MAX {
+        match read_backup_pages(client).await {
+            Err(ClientError::Refused(Refusal::BackupGone)) => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
+    read_backup_pages(client).await
+}
+
+async fn read_backup_pages(client: &Client) -> Result<Vec<u8>, ClientError> {
     let (mut backup, mut position) = (Vec::new(), None);
     loop {
         let page = client.admin().read_backup(position).await?;

@@ -3,20 +3,21 @@
 use super::*;
 use crate::limit::{CHUNK_BYTES_DEFAULT, COMPONENT_BYTES_MAX};
 
-const TREE: u8 = 2;
-const DIRECTORIES: u8 = 3;
-const FILES: u8 = 4;
-const GROUPS: u8 = 5;
-const NONCES: u8 = 6;
-const PLACED_ON: u8 = 0x20;
-const EXTENTS: u8 = 0x22;
-const USES: u8 = 0x23;
-const UNUSED: u8 = 0x24;
-const REMOVED: u8 = 0x25;
-const FREED: u8 = 0x26;
-const REPAIR_NEEDS: u8 = 0x27;
-const ALL: [u8; 12] =
-    [TREE, DIRECTORIES, FILES, GROUPS, NONCES, PLACED_ON, EXTENTS, USES, UNUSED, REMOVED, FREED, REPAIR_NEEDS];
+/// The tables that grow with the files.
+const ALL: [u8; 12] = [
+    ENTRIES.number(),
+    DIRECTORIES.number(),
+    FILES.number(),
+    GROUPS.number(),
+    NONCES.number(),
+    PLACED_ON.number(),
+    EXTENTS.number(),
+    USES.number(),
+    UNUSED.number(),
+    REMOVED.number(),
+    FREED.number(),
+    REPAIR_NEEDS.number(),
+];
 
 /// Uploads full groups with three copies. As with a real client, each allocation reports the group before.
 fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u64]) -> FileId {

@@ -110,9 +110,7 @@ fn a_file_is_deleted_by_its_id_too() {
     let info = machine.upload("a/b", 1);
     assert_eq!(machine.delete(1, FileTarget::Id(info.file)), Ok(info.clone()));
     assert_eq!(machine.delete(2, FileTarget::Id(info.file)), Err(Refusal::NotFound));
-    let leftovers: Vec<u8> =
-        machine.state.pairs.keys().map(|key| key[0]).filter(|table| [2, 3].contains(table)).collect();
-    assert_eq!(leftovers, [], "no name and no directory is left");
+    assert_eq!(machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]), 0, "no name and no directory is left");
 }
 
 #[test]

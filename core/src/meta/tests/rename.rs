@@ -38,8 +38,7 @@ fn a_directory_moves_with_its_contents_and_empty_parents_are_deleted() {
     for (text, request) in ["p/q/t/1", "p/q/t/e/2", "p/q/t/e/f/3", "x", "y"].into_iter().zip(10..) {
         machine.delete(request, by_name(text)).unwrap();
     }
-    let leftovers = machine.state.pairs.keys().filter(|key| [2, 3].contains(&key[0])).count();
-    assert_eq!(leftovers, 0, "no name and no directory is left");
+    assert_eq!(machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]), 0, "no name and no directory is left");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::key_value::{Batch, Durability, KeyValueStores};
+use dfs_core::meta::inspect::{StateRecord, record};
 
 #[tokio::test]
 async fn a_node_whose_state_differs_is_found() {
@@ -10,11 +11,14 @@ async fn a_node_whose_state_differs_is_found() {
     cluster.wait_for_equal_states().await;
     let differing = *cluster.nodes.iter().find(|(_, node)| !node.raft.is_leader()).unwrap().0;
     // The record of storage node 1 disappears from one state, so the next registration has another result there.
+    let rows = cluster.nodes[&differing].raft.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap();
+    let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
+    let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
     let address = cluster.kill(differing).await;
     let (directory, stores) = &cluster.directories[&differing];
     let name = inspect::state_store(&DirectoryDisk::open(directory.path()).unwrap()).unwrap();
     let mut lost = Batch::new();
-    lost.delete([&[7][..], &1_u64.to_be_bytes()].concat());
+    lost.delete(key);
     stores.open(&name).unwrap().commit(lost, Durability::Buffered).unwrap();
     cluster.start_node(differing, address).await;
     cluster.write(RegisterNode { boot: BootId(9), ..register(1) }).await;

@@ -11,7 +11,7 @@ async fn a_node_whose_state_differs_is_found() {
     cluster.wait_for_equal_states().await;
     let differing = *cluster.nodes.iter().find(|(_, node)| !node.raft.is_leader()).unwrap().0;
     // The record of storage node 1 disappears from one state, so the next registration has another result there.
-    let rows = cluster.nodes[&differing].raft.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX).unwrap();
+    let rows = bytes(&cluster.nodes[&differing].raft);
     let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
     let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
     let address = cluster.kill(differing).await;

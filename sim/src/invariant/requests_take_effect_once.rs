@@ -19,6 +19,9 @@ use dfs_core::wire::metadata::{MovedName, RemovalReason};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+/// The nonce of all copies of files. No upload creates them, and their requests have keys.
+const NO_UPLOAD: UploadNonce = UploadNonce(0);
+
 #[derive(Default)]
 pub(super) struct RequestsTakeEffectOnce {
     /// Every reply that the metadata has ever kept, by request id.
@@ -115,7 +118,7 @@ impl Invariant for RequestsTakeEffectOnce {
                 FileState::Open(_) | FileState::Abandoned | FileState::Expired(_) | FileState::Freed => continue,
             };
             let known = *self.uploads.entry(nonce).or_insert(*file);
-            if known != *file {
+            if known != *file && nonce != NO_UPLOAD {
                 return Err(format!("one upload created both file {known} and file {file}"));
             }
         }

@@ -138,7 +138,7 @@ impl Story {
     }
 
     /// Marks a story that shows a known bug. It succeeds only if it breaks this promise, so the fix has to remove the mark.
-    fn is_known_to_break(self, promise: &'static str) -> Story {
+    fn known_to_break(self, promise: &'static str) -> Story {
         Story { broken_promise: Some(promise), ..self }
     }
 

@@ -15,10 +15,10 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Programs in mounts do not notice the death of the leader or of a storage node."),
         story("directory-swapped", 1, 3, directory_swapped)
             .shows("Known to fail: a program stays in its working directory when another machine renames it.")
-            .is_known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
+            .known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
         story("open-log-replaced", 1, 3, log_replaced)
             .shows("Known to fail: an append goes to the file that was opened, whatever has its name by then.")
-            .is_known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
+            .known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
     ]
 }
 

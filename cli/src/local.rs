@@ -1,7 +1,9 @@
 //! Files on this machine: the sources of uploads, the targets of downloads, and certificates.
 
 pub mod certificate;
+pub mod hard_link;
 pub mod link;
 pub mod local_file;
 pub mod local_tree;
 pub mod part_file;
+pub mod special_file;

@@ -11,7 +11,8 @@ use crate::lab::{bench, chaos, cluster, demo, sim};
 use admin::{events, fsck, meta, nodes, rebalance, settings, status, top, why};
 use clap::Subcommand;
 use file::{
-    append, copy, delete, directory, download, list, mount, r#move, replication, stat, umount, undelete, upload, verify,
+    append, copy, delete, directory, download, list, mount, r#move, purge, replication, stat, umount, undelete, upload,
+    verify,
 };
 use node::{certs, run};
 
@@ -35,6 +36,8 @@ pub enum Verb {
     Delete(delete::DeleteArgs),
     /// Restore deleted and replaced files
     Undelete(undelete::UndeleteArgs),
+    /// Free the space of deleted files now, so that they cannot be restored
+    Purge(purge::PurgeArgs),
     /// Show or change the number of copies of a file or directory
     Replication(replication::ReplicationArgs),
     /// Check every copy of files, and replace those that are damaged
@@ -101,6 +104,7 @@ impl Verb {
             Verb::Move(arguments) => arguments.run(),
             Verb::Delete(arguments) => arguments.run(),
             Verb::Undelete(arguments) => arguments.run(),
+            Verb::Purge(arguments) => arguments.run(),
             Verb::Replication(arguments) => arguments.run(),
             Verb::Verify(arguments) => arguments.run(),
             Verb::Mkdir(arguments) => arguments.run(),

@@ -10,19 +10,19 @@ use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
 use crate::source::{FileSource, ReaderSource, Source};
 use crate::tree::Tree;
-use crate::upload::{self, UploadRequest};
-use dfs_core::limit::{CLIENT_IN_FLIGHT_BYTES, EXTENTS_MAX};
+use crate::upload::{StageRequest, Stager, UploadRequest};
+use crate::writer::{Destination, Replace, SourceUpload};
+use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
-use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileTarget, OpenFile, OpenedFile, Replace, Splice};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, NewInode, OpenFile, OpenedFile, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::identity::Identity;
 use dfs_transport::world::World;
 use std::io::Read;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
@@ -78,7 +78,7 @@ impl Client {
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
         let context = Arc::new(ClientContext::new(world, endpoint, seeds, settings));
-        Ok(Client { tree: Tree(context.clone()), admin: Admin(context.clone()), context })
+        Ok(Client { tree: Tree::new(context.clone()), admin: Admin(context.clone()), context })
     }
 
     /// Returns the operations on names: listing, renaming, copying, deleting and restoring.
@@ -133,7 +133,7 @@ impl Client {
     /// # Errors
     /// The file does not exist.
     pub async fn read(&self, name: &str, range: impl RangeBounds<u64>) -> Result<FileReader, ClientError> {
-        let OpenedFile { file, locations } = self.look_up(FileTarget::Name(FileName::new(name)?)).await?;
+        let OpenedFile { file, locations } = self.look_up(FileName::new(name)?.into()).await?;
         let first = match range.start_bound() {
             Bound::Included(first) => *first,
             Bound::Excluded(before) => before.saturating_add(1),
@@ -161,10 +161,12 @@ impl Client {
     /// # Errors
     /// A file with this name already exists, the source cannot be read, or too few storage nodes are available.
     pub async fn upload(&self, source: impl Source, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
-        upload::upload(&self.context, source, request).await
+        let new = NewInode { id: None, attributes: request.attributes, replication: request.replication };
+        let destination = Destination::name(&self.tree, request.name.clone().into(), request.replace, new);
+        self.write(source, StageRequest::from(&request), destination).await
     }
 
-    /// Opens one version of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].
+    /// Opens one revision of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].
     ///
     /// # Errors
     /// The requested range begins beyond the end of the file.
@@ -174,8 +176,12 @@ impl Client {
 
     /// Looks up a file and starts to read it, like [`Tree::stat`] and [`Client::download`]. Files of up to 16 chunks need only one
     /// request to the metadata leader.
-    pub async fn open(&self, target: FileTarget, request: &DownloadRequest) -> Result<FileReader, ClientError> {
-        let OpenedFile { file, locations } = self.look_up(target).await?;
+    pub async fn open(
+        &self,
+        target: impl Into<FileTarget>,
+        request: &DownloadRequest,
+    ) -> Result<FileReader, ClientError> {
+        let OpenedFile { file, locations } = self.look_up(target.into()).await?;
         let span = request.span(&file)?;
         Ok(FileReader::new(Arc::clone(&self.context), FileSnapshot::new(file), locations, vec![span], request))
     }
@@ -190,7 +196,7 @@ impl Client {
     /// fails, the comparison ends there.
     ///
     /// # Errors
-    /// This version of the file no longer exists.
+    /// This revision of the file no longer exists.
     pub async fn verified_prefix<R: Read + Send + 'static>(
         &self,
         file: &FileInfo,
@@ -209,36 +215,35 @@ impl Client {
         self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request }).await
     }
 
-    /// Replaces a range of a file by everything that a reader delivers, in one atomic step. The file becomes longer or
-    /// shorter if the reader delivers more or fewer bytes. Bytes that others append meanwhile are kept.
+    /// Writes everything that a reader delivers over the bytes of a file from `offset` on, in one atomic step. The file keeps
+    /// its inode, and grows if necessary.
     ///
     /// # Errors
-    /// [`ClientError::Replaced`] if `file` is not the current version any more. The other errors are those of
+    /// [`ClientError::Replaced`] if the bytes of the file have changed since `file` was looked up. The other errors are those of
     /// [`Client::upload`].
-    pub async fn splice(
+    pub async fn overwrite(
         &self,
         file: &FileInfo,
-        range: Range<u64>,
+        offset: u64,
         content: impl AsyncRead + Send + Unpin,
     ) -> Result<FileInfo, ClientError> {
-        let length = range.end.checked_sub(range.start).ok_or(ClientError::Refused(Refusal::Malformed))?;
-        let snapshot = FileSnapshot::new(file.clone());
-        let has_room = snapshot.extents(&self.context).await?.len() + 2 <= EXTENTS_MAX as usize;
-        let version = if has_room { file.file } else { upload::merge(&self.context, snapshot).await?.file };
-        let splice = Splice { version, last_edit: file.lineage.last_edit, offset: range.start, length };
-        let attributes = FileAttributes { modified: self.context.world.wall_clock.now().into(), ..file.attributes };
-        let request = UploadRequest {
-            chunk_size: file.chunk_size,
-            replace: Replace::Splice(splice),
-            ..UploadRequest::new(file.name.clone(), attributes)
-        };
-        match self.upload(ReaderSource(content), request).await {
-            // Others have appended so often that the next splice has to merge the file first.
-            Err(ClientError::Refused(Refusal::TooManyExtents)) => {
-                Err(ClientError::Replaced { name: file.name.clone() })
-            }
-            spliced => spliced,
-        }
+        let request =
+            StageRequest { chunk_size: file.chunk_size, ..StageRequest::new(UploadTarget::Inode(file.inode)) };
+        let destination = Destination::range(file, offset, self.context.world.wall_clock.now().into());
+        self.write(ReaderSource(content), request, destination).await
+    }
+
+    async fn write(
+        &self,
+        source: impl Source,
+        request: StageRequest<'_>,
+        destination: Destination<'_>,
+    ) -> Result<FileInfo, ClientError> {
+        let writer = self.writer().with_progress(request.progress);
+        let mut upload = SourceUpload::new(Stager::new(&self.context, source, request), destination);
+        let committed = writer.write(&mut upload).await?;
+        upload.finish();
+        Ok(committed.file)
     }
 
     /// Returns the number of bytes that this client has sent, counted as UDP payload.

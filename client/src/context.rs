@@ -6,7 +6,7 @@ use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
-use dfs_core::id::RequestId;
+use dfs_core::id::{OperationId, RequestId};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{Once, RequestKey};
 use dfs_transport::address::HostAddress;
@@ -48,10 +48,16 @@ impl ClientContext {
         }
     }
 
-    /// Returns the key for a new request.
+    /// Returns the id for a new operation.
+    pub(crate) fn new_operation(&self) -> OperationId {
+        OperationId(self.world.entropy.number())
+    }
+
+    /// Returns the key for a new request, which is an operation of its own.
     pub(crate) async fn new_key(&self) -> Result<RequestKey, ClientError> {
         let first_tried = self.leader.time().await?;
-        Ok(RequestKey { id: RequestId(self.world.entropy.wide_number()), first_tried })
+        let (id, time) = (RequestId(self.world.entropy.wide_number()), self.world.wall_clock.now().into());
+        Ok(RequestKey { id, first_tried, time, operation: self.new_operation() })
     }
 
     /// Sends a request that takes effect once, however often it has to be repeated. Errors name the `subject`.

@@ -1,11 +1,12 @@
 //! Copies directories. The storage nodes transfer nothing: the copies use the same chunks.
 
-use crate::error::ClientError;
+use crate::error::{ClientError, ErrorKind};
 use crate::tree::Tree;
+use crate::writer::Replace;
 use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{FileTarget, ListEntry, Replace};
+use dfs_core::wire::metadata::{AttributeChange, DirectoryInfo, FileTarget, ListEntry};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// What [`Tree::copy_directory`] has copied.
@@ -20,8 +21,8 @@ pub struct CopiedFiles {
 }
 
 impl Tree {
-    /// Copies everything in a directory. Each file is copied atomically, but not the directory as a whole. Stops at the
-    /// first error.
+    /// Copies everything in a directory, as one operation. Each file is copied atomically, but not the directory as a whole.
+    /// Hard links become separate files. Stops at the first error.
     ///
     /// # Errors
     /// The same as those of [`Tree::copy`]. [`Refusal::NameConflict`] if `to` is in the directory.
@@ -31,7 +32,27 @@ impl Tree {
         to: &FileName,
         replace: Replace,
     ) -> Result<CopiedFiles, ClientError> {
-        copy_directory(self, from, to, replace).await
+        copy_directory(&self.in_operation(self.operation()), from, to, replace).await
+    }
+
+    /// Gives these directories their modification times again, after entries were added to them.
+    pub(crate) async fn set_directory_times(&self, directories: &[DirectoryInfo]) -> Result<(), ClientError> {
+        for batch in directories.chunks(CHANGES_IN_FLIGHT_MAX) {
+            let mut changes = FuturesUnordered::new();
+            for directory in batch {
+                let change =
+                    AttributeChange { modified: Some(directory.attributes.modified), ..AttributeChange::default() };
+                changes.push(self.set_attributes(FileTarget::Inode(directory.inode), change, None));
+            }
+            while let Some(changed) = changes.next().await {
+                match changed {
+                    // Another client may have removed the directory.
+                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -47,7 +68,7 @@ async fn copy_directory(
     }
     let mut copied = CopiedFiles::default();
     let mut listing = tree.list(format!("{from}/"));
-    let mut copies = FuturesUnordered::new();
+    let (mut copies, mut filled) = (FuturesUnordered::new(), Vec::new());
     loop {
         let entry = listing.next_entry().await?;
         let is_last = entry.is_none();
@@ -55,13 +76,13 @@ async fn copy_directory(
             let rest = entry.text().split_off(from.as_str().len());
             let name = FileName::new(format!("{to}{}", rest.trim_end_matches('/')))?;
             match entry {
-                ListEntry::File(file) => copies.push(tree.copy(FileTarget::Id(file.file), name, replace)),
-                ListEntry::Directory(directory) => {
-                    if let Some(attributes) = directory.attributes {
-                        tree.make_directory(name, attributes).await?;
-                        copied.directories += 1;
-                    }
+                ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
+                ListEntry::Directory(directory) if directory.is_kept => {
+                    let inode = tree.make_directory(name, directory.attributes).await?.inode;
+                    filled.extend((directory.entries > 0).then_some(DirectoryInfo { inode, ..directory }));
+                    copied.directories += 1;
                 }
+                ListEntry::Directory(_) => {}
             }
         }
         while is_last && !copies.is_empty() || copies.len() >= CHANGES_IN_FLIGHT_MAX {
@@ -76,7 +97,7 @@ async fn copy_directory(
             }
         }
         if is_last {
-            return Ok(copied);
+            return tree.set_directory_times(&filled).await.map(|()| copied);
         }
     }
 }

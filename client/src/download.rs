@@ -1,6 +1,6 @@
-//! Downloads: a [`FileReader`] delivers the bytes of one version of a file.
+//! Downloads: a [`FileReader`] delivers the bytes of one revision of a file.
 //!
-//! A download reads the version with the given file id, even if the file is renamed meanwhile. A background task reads
+//! A download reads that revision even if the file is renamed, changed or merged meanwhile. A background task reads
 //! several chunks at once, ahead of the caller, and checks them. The memory of the task is bounded, so it waits while
 //! the caller reads nothing. For a range, the task requests only the locations and the 64 KiB blocks that the range
 //! needs.
@@ -24,15 +24,15 @@ use crate::error::ClientError;
 use crate::memory::{MemoryBudget, MemoryPermit, TransferMemory};
 use crate::settings::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use bytes::Bytes;
-use dfs_core::id::{ChunkIndex, FileId, GroupIndex};
+use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId};
 use dfs_core::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX};
 use dfs_core::range::{ByteRange, FileSpan};
-use dfs_core::wire::metadata::{FileInfo, GroupPage};
+use dfs_core::wire::metadata::{Extent, FileInfo, GroupPage};
 use dfs_transport::world::OwnedTask;
 use fetch::{ReadTarget, fetch_part};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use locations::Locations;
-use segment::{Segment, segments};
+use segment::{Segment, segments, skip};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -79,12 +79,11 @@ impl Default for DownloadRequest {
     }
 }
 
-/// The locations of consecutive chunks of a file. The first read of one of these chunks requests the locations.
+/// The locations of consecutive chunks of a blob. The first read of one of these chunks requests the locations.
 #[derive(Clone)]
 struct LocationPage {
     number: u32,
-    /// The file version for which the chunks were uploaded.
-    content: FileId,
+    blob: BlobNumber,
     /// The first group of chunks to locate. A group is up to 16 consecutive chunks.
     first: GroupIndex,
     cell: Arc<OnceCell<Locations>>,
@@ -124,9 +123,9 @@ impl FileReader {
         let (scope, info, request) = (client.world.scope.clone(), file.clone(), request.clone());
         let remaining = spans.iter().map(|span| span.length).sum();
         let task = scope.spawn(async move {
-            if let Err(error) = read_spans(&client, &info, known, &spans, &request, &sender).await {
-                // Sending fails only if the reader was dropped.
-                let _ = sender.send(Err(error)).await;
+            let mut delivery = Delivery { pieces: sender, bytes: 0 };
+            if let Err(error) = read_revision(&client, &info, known, &spans, &request, &mut delivery).await {
+                delivery.send(Err(error)).await;
             }
         });
         FileReader { file, remaining, pieces, rest: Bytes::new(), memory: None, _task: task.owned() }
@@ -147,7 +146,7 @@ impl FileReader {
     /// Waits for the next bytes of the file. Returns `None` at the end of the requested range.
     ///
     /// # Errors
-    /// No replica of a chunk can be read, or the file was deleted too long ago. All bytes that were delivered before are
+    /// No replica of a chunk can be read, or the revision was purged or has expired. All bytes that were delivered before are
     /// correct.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         self.next_up_to(usize::MAX).await
@@ -195,27 +194,61 @@ impl AsyncRead for FileReader {
     }
 }
 
-/// Reads the chunks that contain the ranges `spans`, several at once, and sends them to `pieces` in order.
-async fn read_spans(
+/// Passes checked bytes to a [`FileReader`].
+struct Delivery {
+    pieces: mpsc::Sender<Piece>,
+    /// Number of bytes that were passed so far.
+    bytes: u64,
+}
+
+impl Delivery {
+    async fn send(&mut self, piece: Piece) {
+        self.bytes += piece.as_ref().map_or(0, |(bytes, _)| bytes.len() as u64);
+        // Sending fails only if the reader was dropped.
+        let _ = self.pieces.send(piece).await;
+    }
+}
+
+/// Reads the ranges `spans` of a revision. If a merge has replaced its blobs, the rest is read from the new ones.
+async fn read_revision(
     client: &ClientContext,
     file: &FileSnapshot,
     known: GroupPage,
     spans: &[FileSpan],
     request: &DownloadRequest,
-    pieces: &mpsc::Sender<Piece>,
+    pieces: &mut Delivery,
+) -> Result<(), ClientError> {
+    let mut known =
+        file.info.blob.map(|blob| Locations::of_only_group(file.info.inode, blob, known)).transpose()?.flatten();
+    let mut extents = file.extents(client).await?;
+    loop {
+        let rest: Vec<FileSpan> = skip(spans, pieces.bytes).collect();
+        match read_spans(client, (&file.info, &extents), known.take(), &rest, request, pieces).await {
+            Err(ClientError::NotFound { .. }) => extents = file.extents_after(client, &extents).await?,
+            ended => return ended,
+        }
+    }
+}
+
+/// Reads the chunks that contain the ranges `spans`, several at once, and sends them to `pieces` in order.
+async fn read_spans(
+    client: &ClientContext,
+    (info, extents): (&FileInfo, &[Extent]),
+    mut known: Option<Locations>,
+    spans: &[FileSpan],
+    request: &DownloadRequest,
+    pieces: &mut Delivery,
 ) -> Result<(), ClientError> {
     let (parallel, mut is_early) = (request.parallel.clamp(1, PARALLEL_MAX), request.starts_early);
-    let (info, extents) = (&file.info, file.extents(client).await?);
     let chunk_size = extents.iter().map(|extent| extent.chunk_size).max_by_key(|size| size.bytes());
     let budget =
         MemoryBudget::new(chunk_size.unwrap_or(info.chunk_size), parallel + AHEAD).within(request.memory.as_ref());
-    let mut known = Locations::of_only_group(info.file, known)?;
     let mut reads = FuturesOrdered::new();
     let mut located = BTreeMap::new();
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
     for segment in segments {
-        let (content, content_size, chunk_size, span) = match segment {
-            Segment::Uploaded { content, content_size, chunk_size, span } => (content, content_size, chunk_size, span),
+        let (blob, blob_size, chunk_size, span) = match segment {
+            Segment::Uploaded { blob, blob_size, chunk_size, span } => (blob, blob_size, chunk_size, span),
             Segment::Hole(length) => {
                 while !reads.is_empty() {
                     hand_on(&mut reads, pieces).await?;
@@ -226,15 +259,15 @@ async fn read_spans(
         };
         // Fails before the first read if the file has too many chunks.
         let last = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
-        let mut page = LocationPage { number: u32::MAX, content, first: GroupIndex(0), cell: Arc::default() };
+        let mut page = LocationPage { number: u32::MAX, blob, first: GroupIndex(0), cell: Arc::default() };
         let block = u64::from(BLOCK_BYTES);
         let early = if is_early { span.length.min(block - span.offset % block) } else { 0 };
         let halves =
             [FileSpan { length: early, ..span }, FileSpan { offset: span.offset + early, length: span.length - early }];
         for part in halves.into_iter().filter(|half| half.length > 0).flat_map(|half| half.parts(chunk_size)) {
             let index = chunk_index(part.index)?;
-            let chunk_length = chunk_size.chunk_length(content_size, part.index);
-            let target = ReadTarget { file: info.file, content, index, chunk_length, part };
+            let chunk_length = chunk_size.chunk_length(blob_size, part.index);
+            let target = ReadTarget { inode: info.inode, blob, index, chunk_length, part };
             // Chunks get memory in file order. Otherwise a chunk could wait forever for memory that a later chunk holds.
             let bytes = target.blocks().length as usize;
             let memory = loop {
@@ -250,14 +283,14 @@ async fn read_spans(
                 if located.len() >= LOCATED_MAX {
                     located.clear();
                 }
-                let cell = located.entry((content, index.group(), last));
+                let cell = located.entry((blob, index.group(), last));
                 let cell = Arc::clone(cell.or_insert_with(|| Arc::new(OnceCell::new_with(known.take()))));
-                page = LocationPage { number, content, first: index.group(), cell };
+                page = LocationPage { number, blob, first: index.group(), cell };
             }
             let (page, budget) = (page.clone(), budget.clone());
             // Without the box, the queue would allocate and copy the large future several times.
             reads.push_back(Box::pin(async move {
-                let locate = || Box::pin(locate_page(client, info.file, &page, last));
+                let locate = || Box::pin(locate_page(client, info.inode, &page, last));
                 let locations = page.cell.get_or_try_init(locate).await?;
                 Ok((fetch_part(client, target, locations, &budget).await?, memory))
             }));
@@ -274,11 +307,11 @@ async fn read_spans(
     Ok(())
 }
 
-async fn send_zeros(length: u64, budget: &MemoryBudget, pieces: &mpsc::Sender<Piece>) -> Result<(), ClientError> {
+async fn send_zeros(length: u64, budget: &MemoryBudget, pieces: &mut Delivery) -> Result<(), ClientError> {
     static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
     for offset in (0..length).step_by(ZEROS.len()) {
         let zeros = &ZEROS[..(length - offset).min(BLOCK_BYTES.into()) as usize];
-        let _ = pieces.send(Ok((Bytes::from_static(zeros), budget.take(zeros.len()).await?))).await;
+        pieces.send(Ok((Bytes::from_static(zeros), budget.take(zeros.len()).await?))).await;
     }
     Ok(())
 }
@@ -290,10 +323,10 @@ fn chunk_index(index: u64) -> Result<ChunkIndex, ClientError> {
 /// Waits until the next chunk in file order has been read, and sends it to `pieces`.
 async fn hand_on(
     reads: &mut FuturesOrdered<impl Future<Output = Piece>>,
-    pieces: &mpsc::Sender<Piece>,
+    pieces: &mut Delivery,
 ) -> Result<(), ClientError> {
     if let Some(read) = reads.next().await {
-        let _ = pieces.send(Ok(read?)).await;
+        pieces.send(Ok(read?)).await;
     }
     Ok(())
 }
@@ -302,11 +335,11 @@ async fn hand_on(
 /// group is up to 16 consecutive chunks.
 async fn locate_page(
     client: &ClientContext,
-    file: FileId,
+    inode: InodeId,
     page: &LocationPage,
     last: GroupIndex,
 ) -> Result<Locations, ClientError> {
     let page_groups = CHUNKS_PER_PAGE / CHUNKS_PER_GROUP;
     let end = (page.number + 1).saturating_mul(page_groups).min(last.0 + 1);
-    Locations::of(client, (file, page.content), page.first, end - page.first.0).await
+    Locations::of(client, (inode, page.blob), page.first, end - page.first.0).await
 }

@@ -4,7 +4,7 @@
 
 use crate::cluster::ClusterFileError;
 use crate::source::SourceChanged;
-use dfs_core::id::{ChunkId, FileId, NodeId, NodeName};
+use dfs_core::id::{ChunkId, InodeId, NodeId, NodeName};
 use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
 use dfs_core::maintenance::MaintenanceRisk;
 use dfs_core::name::{FileName, InvalidName};
@@ -13,7 +13,7 @@ use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::FileTarget;
+use dfs_core::wire::metadata::{Commit, CommitTarget, FilePath, FileTarget, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
@@ -58,9 +58,9 @@ pub enum ClientError {
         cause: CallError,
     },
     /// The requested file does not exist.
-    #[error("no such file: {}", named(target))]
+    #[error("{}", missing(target))]
     NotFound {
-        /// The name or id of the requested file.
+        /// The name, inode or revision of the requested file.
         target: FileTarget,
     },
     /// A file with the requested name already exists.
@@ -69,7 +69,7 @@ pub enum ClientError {
         /// The name that already exists.
         name: FileName,
     },
-    /// This upload was to replace a file, but another upload replaced that file first.
+    /// Another client has changed or replaced the file that this write expected.
     #[error("another upload replaced {name} meanwhile")]
     Replaced {
         /// The name of the replaced file.
@@ -192,9 +192,9 @@ impl ClientError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             ClientError::Unreachable { .. } | ClientError::Unavailable { .. } => ErrorKind::Unavailable,
-            ClientError::NotFound { .. } | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
-                ErrorKind::NotFound
-            }
+            ClientError::NotFound { .. }
+            | ClientError::Refused(Refusal::DirectoryGone)
+            | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
             ClientError::NameExists { .. } | ClientError::Replaced { .. } => ErrorKind::AlreadyExists,
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
@@ -232,16 +232,18 @@ impl ClientError {
     /// Converts a refusal by the metadata leader into an error. `subject` is what the request was about.
     pub(crate) fn of_refusal(refusal: Refusal, subject: Subject<'_>) -> ClientError {
         match (refusal, subject) {
-            (Refusal::NotFound, Subject::File(target)) => ClientError::NotFound { target: target.clone() },
-            (Refusal::NotFound, Subject::Version(file)) => ClientError::NotFound { target: FileTarget::Id(file) },
-            (Refusal::UploadGone, Subject::Upload(name)) => ClientError::UploadGone { name: name.clone() },
-            (Refusal::NotFound, Subject::Move { from, .. }) => {
-                ClientError::NotFound { target: FileTarget::Name(from.clone()) }
+            (Refusal::NotFound, _) => match subject.target() {
+                Some(target) => ClientError::NotFound { target },
+                None => ClientError::Refused(Refusal::NotFound),
+            },
+            (Refusal::UploadGone, Subject::Upload(_) | Subject::Commit(_)) => {
+                ClientError::UploadGone { name: subject.name() }
             }
-            (Refusal::NameExists, Subject::Upload(name) | Subject::Move { to: name, .. }) => {
-                ClientError::NameExists { name: name.clone() }
-            }
-            (Refusal::Replaced, Subject::Upload(name)) => ClientError::Replaced { name: name.clone() },
+            (
+                Refusal::NameExists,
+                Subject::Upload(_) | Subject::Commit(_) | Subject::NewName(_) | Subject::Move { .. },
+            ) => ClientError::NameExists { name: subject.name() },
+            (Refusal::Replaced, Subject::Commit(_)) => ClientError::Replaced { name: subject.name() },
             (Refusal::TooFewNodes { needed, available }, _) => ClientError::TooFewNodes { needed, available },
             (Refusal::TooFewDomains(shortage), _) => ClientError::TooFewDomains(shortage),
             (Refusal::Settings(cause), _) => ClientError::Settings(cause),
@@ -263,12 +265,40 @@ pub(crate) enum Subject<'a> {
     Cluster,
     /// The request is about a file that should exist.
     File(&'a FileTarget),
-    /// The request is about one version of a file, which should exist.
-    Version(FileId),
-    /// The request is about an upload. The name of the new file should be free.
-    Upload(&'a FileName),
-    /// The request renames `from`, which should exist, to `to`, which should be free.
-    Move { from: &'a FileName, to: &'a FileName },
+    /// The request is about an upload.
+    Upload(&'a UploadTarget),
+    /// The request is a commit.
+    Commit(&'a Commit),
+    /// The request creates this name, which should be free.
+    NewName(&'a FilePath),
+    /// The request gives `from`, which should exist, the name `to`, which should be free.
+    Move { from: &'a FileTarget, to: &'a FilePath },
+}
+
+impl Subject<'_> {
+    /// Returns the file that should exist.
+    fn target(self) -> Option<FileTarget> {
+        match self {
+            Subject::File(target) | Subject::Move { from: target, .. } => Some(target.clone()),
+            Subject::Upload(UploadTarget::Inode(inode))
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => Some(FileTarget::Inode(*inode)),
+            Subject::Commit(commit) => commit.base.map(FileTarget::Revision),
+            Subject::Cluster | Subject::Upload(_) | Subject::NewName(_) => None,
+        }
+    }
+
+    /// Returns the name that the request writes to. A file that it names by its id is called `#17`, for example.
+    pub(crate) fn name(self) -> FileName {
+        match self {
+            Subject::Upload(UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path))
+            | Subject::Commit(Commit { target: CommitTarget::Path(path, _), .. })
+            | Subject::NewName(path)
+            | Subject::Move { to: path, .. } => path.name.clone(),
+            Subject::Upload(UploadTarget::Inode(inode))
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => FileName::of_nameless(*inode),
+            Subject::Commit(_) | Subject::Cluster | Subject::File(_) => FileName::of_nameless(InodeId(0)),
+        }
+    }
 }
 
 /// Why the transfer of a chunk to or from one storage node failed.
@@ -328,10 +358,11 @@ fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
     }
 }
 
-fn named(target: &FileTarget) -> String {
+fn missing(target: &FileTarget) -> String {
     match target {
-        FileTarget::Name(name) => name.to_string(),
-        FileTarget::Id(file) => format!("id {file}"),
+        FileTarget::Path(path) => format!("no such file: {path}"),
+        FileTarget::Inode(_) => format!("no such file: {target}"),
+        FileTarget::Revision(_) => format!("no such file: {target} is not stored; it was purged or has expired"),
     }
 }
 
@@ -347,12 +378,14 @@ fn listed(attempts: &[(NodeId, TransferFailure)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{BlobId, ChunkIndex};
+    use dfs_core::id::{BlobId, BlobNumber, ChunkIndex};
+    use dfs_core::time::WallTime;
+    use dfs_core::wire::metadata::{Expect, FileAttributes};
 
     #[test]
     fn an_unreadable_chunk_is_named_with_the_failure_of_each_replica() {
         let error = ClientError::ChunkUnreadable {
-            chunk: ChunkId { blob: BlobId { file: FileId(7), random: 1 }, index: ChunkIndex(3) },
+            chunk: ChunkId { blob: BlobId { number: BlobNumber(7), random: 1 }, index: ChunkIndex(3) },
             attempts: vec![
                 (NodeId(1), TransferFailure::WrongBytes),
                 (NodeId(2), TransferFailure::Call(CallError::Refused(Refusal::ChunkMissing))),
@@ -378,12 +411,14 @@ mod tests {
     #[test]
     fn a_refusal_becomes_an_error_that_names_the_subject_of_the_request() {
         let name = FileName::new("a/b").unwrap();
-        let target = FileTarget::Name(name.clone());
+        let target = FileTarget::from(name.clone());
+        let new = FileAttributes::from(WallTime(0)).into();
+        let commit = Commit::whole(CommitTarget::Path(name.into(), new), Expect::Any, 0);
         let missing = ClientError::of_refusal(Refusal::NotFound, Subject::File(&target));
         assert_eq!(missing.to_string(), "no such file: a/b");
-        let taken = ClientError::of_refusal(Refusal::NameExists, Subject::Upload(&name));
+        let taken = ClientError::of_refusal(Refusal::NameExists, Subject::Commit(&commit));
         assert_eq!(taken.kind(), ErrorKind::AlreadyExists);
-        let replaced = ClientError::of_refusal(Refusal::Replaced, Subject::Upload(&name));
+        let replaced = ClientError::of_refusal(Refusal::Replaced, Subject::Commit(&commit));
         assert_eq!(replaced.kind(), ErrorKind::AlreadyExists);
         assert_eq!(replaced.to_string(), "another upload replaced a/b meanwhile");
         let other = ClientError::of_refusal(Refusal::NotFound, Subject::Cluster);

@@ -17,6 +17,8 @@ use dfs_transport::world::{Scope, Stopwatch};
 use std::time::Duration;
 use tokio::time::Instant;
 
+const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
+
 /// Sends requests to the metadata leader. All operations of a client share one `LeaderClient`.
 #[derive(Debug)]
 pub(crate) struct LeaderClient {
@@ -27,6 +29,8 @@ pub(crate) struct LeaderClient {
     /// The last known cluster time, when it was requested, and the history of the metadata then. A recovery begins another
     /// history, and advances the time.
     time: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
+    /// Held while the time is requested in advance. Nobody waits for it.
+    refreshing: tokio::sync::Mutex<()>,
 }
 
 impl LeaderClient {
@@ -46,6 +50,7 @@ impl LeaderClient {
             endpoint,
             settings,
             time: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -57,17 +62,37 @@ impl LeaderClient {
         reply.map_err(|cause| self.error(cause, subject, &began))
     }
 
-    /// Returns the cluster time, a clock that the metadata nodes share. The result is at most [`CLUSTER_TIME_KEPT_MS`]
-    /// old. Requests that change something carry the cluster time of their first attempt.
+    /// Returns the cluster time, a clock that the metadata nodes share. Requests that change something carry the cluster time
+    /// of their first attempt.
+    ///
+    /// The result is at most [`CLUSTER_TIME_KEPT_MS`] old. It is never extrapolated, because cluster time stands still between
+    /// two leaders, and a time that is too late could let a request take effect twice.
     pub(crate) async fn time(&self) -> Result<ClusterTime, ClientError> {
-        let now = Instant::now();
-        let known = *self.time.lock();
-        if let Some((time, since, cluster)) = known
-            && cluster == self.endpoint.cluster()
-            && now.saturating_duration_since(since) < Duration::from_millis(CLUSTER_TIME_KEPT_MS)
-        {
-            return Ok(time);
+        match self.known_time(TIME_KEPT) {
+            Some(time) => Ok(time),
+            None => Box::pin(self.request_time()).await,
         }
+    }
+
+    /// Requests the cluster time if it will soon be too old, so that [`LeaderClient::time`] need not wait. Of many concurrent
+    /// callers, only one sends a request.
+    pub(crate) async fn refresh_time(&self) -> Result<(), ClientError> {
+        if self.known_time(TIME_KEPT / 2).is_some() {
+            return Ok(());
+        }
+        match self.refreshing.try_lock() {
+            Ok(_refreshing) => Box::pin(self.request_time()).await.map(drop),
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn known_time(&self, age_max: Duration) -> Option<ClusterTime> {
+        let (time, since, cluster) = (*self.time.lock())?;
+        (cluster == self.endpoint.cluster() && since.elapsed() < age_max).then_some(time)
+    }
+
+    async fn request_time(&self) -> Result<ClusterTime, ClientError> {
+        let now = Instant::now();
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
         *self.time.lock() = Some((time, now, self.endpoint.cluster()));
         Ok(time)

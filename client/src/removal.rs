@@ -1,15 +1,14 @@
 //! Deletes all files and directories whose names begin with a prefix, several at once.
 //!
-//! A request names many files by their ids, and deletes those whose names still begin with the prefix. So a file that was
-//! replaced or moved away after it was listed is kept.
+//! A request has many names, each with the inode that it had in the listing. So a file that was replaced or moved after it
+//! was listed is kept, and so are hard links outside of the prefix.
 
 use crate::error::{ClientError, ErrorKind};
 use crate::tree::Tree;
-use dfs_core::id::FileId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX};
-use dfs_core::wire::metadata::ListEntry;
+use dfs_core::wire::metadata::{DeleteFile, ListEntry};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// Maximum number of requests to delete many files that a client sends at once. More would delay other clients.
 const FILE_REQUESTS_IN_FLIGHT_MAX: usize = 2;
@@ -32,72 +31,75 @@ pub struct Removal {
 }
 
 impl Tree {
-    /// Deletes all files and directories whose names begin with `prefix`, several at once. Files that are replaced, or
-    /// moved away from `prefix`, during the deletion are kept. `on_failure` is called for each entry that could not be
+    /// Deletes all files and directories whose names begin with `prefix`, as one operation. Files that are replaced or
+    /// moved during the deletion are kept. `on_failure` is called for each entry that could not be
     /// deleted.
     pub async fn delete_all(
         &self,
         prefix: impl Into<String>,
         on_failure: impl FnMut(&ListEntry, &ClientError),
     ) -> Removal {
-        delete_all(self, prefix.into(), on_failure).await
+        delete_all(&self.in_operation(self.operation()), prefix.into(), on_failure).await
     }
 }
 
 /// Deletes everything whose name begins with `prefix`. Implements [`Tree::delete_all`](crate::Tree::delete_all).
 async fn delete_all(tree: &Tree, prefix: String, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
     let mut removal = Removal::default();
-    // Directories are removed only after all files were deleted, so that the others keep their attributes.
-    for (removes_directories, batch_max, in_flight_max) in
-        [(false, DELETED_FILES_MAX, FILE_REQUESTS_IN_FLIGHT_MAX), (true, 1, CHANGES_IN_FLIGHT_MAX)]
+    let mut listing = tree.list(prefix);
+    let (mut batch, mut is_listed) = (Vec::new(), false);
+    let (mut deletions, mut by_depth) = (FuturesUnordered::new(), BTreeMap::<usize, Vec<ListEntry>>::new());
+    while removal.stopped.is_none() && !is_listed {
+        match listing.next_entry().await {
+            Ok(Some(entry @ ListEntry::File(_))) => batch.push(entry),
+            Ok(Some(entry)) => by_depth.entry(entry.text().matches('/').count()).or_default().push(entry),
+            Ok(None) => is_listed = true,
+            Err(error) => removal.stopped = Some(error),
+        }
+        if batch.len() == DELETED_FILES_MAX || is_listed && !batch.is_empty() {
+            deletions.push(delete(tree, std::mem::take(&mut batch)));
+        }
+        if deletions.len() >= FILE_REQUESTS_IN_FLIGHT_MAX
+            && let Some((outcome, batch)) = deletions.next().await
+        {
+            removal.count(&batch, outcome, &mut on_failure);
+        }
+    }
+    while let Some((outcome, batch)) = deletions.next().await {
+        removal.count(&batch, outcome, &mut on_failure);
+    }
+    // Directories go last and the deepest first. So each is empty, and reaches the trash with its attributes.
+    for directories in by_depth.values().rev().flat_map(|level| level.chunks(CHANGES_IN_FLIGHT_MAX)).collect::<Vec<_>>()
     {
-        let mut listing = tree.list(prefix.as_str());
-        let (mut batch, mut is_listed) = (Vec::new(), false);
-        let mut deletions = FuturesUnordered::new();
-        while removal.stopped.is_none() && !is_listed {
-            match listing.next_entry().await {
-                Ok(Some(entry)) if matches!(entry, ListEntry::Directory(_)) == removes_directories => batch.push(entry),
-                Ok(Some(_)) => {}
-                Ok(None) => is_listed = true,
-                Err(error) => removal.stopped = Some(error),
-            }
-            if batch.len() == batch_max || is_listed && !batch.is_empty() {
-                let (batch, prefix) = (std::mem::take(&mut batch), &prefix);
-                deletions.push(async move { (delete(tree, prefix, &batch).await, batch) });
-            }
-            if deletions.len() >= in_flight_max
-                && let Some((outcome, batch)) = deletions.next().await
-            {
-                removal.count(&batch, outcome, &mut on_failure);
-            }
+        if removal.failed > 0 || removal.stopped.is_some() {
+            break;
+        }
+        for directory in directories {
+            deletions.push(delete(tree, vec![directory.clone()]));
         }
         while let Some((outcome, batch)) = deletions.next().await {
             removal.count(&batch, outcome, &mut on_failure);
-        }
-        if removal.failed > 0 {
-            break;
         }
     }
     removal
 }
 
 /// Deletes listed files with one request, or one directory. Returns true for each entry that was deleted, and false for each
-/// that was already gone.
-async fn delete(tree: &Tree, prefix: &str, batch: &[ListEntry]) -> Result<Vec<bool>, ClientError> {
-    if let [ListEntry::Directory(info)] = batch {
-        // The directory disappears with its last entry, such as a directory in it that is removed later.
-        return match tree.remove_directory(info.name.clone(), true).await {
-            Err(ClientError::NotFound { .. }) => Ok(vec![false]),
-            outcome => outcome.map(|()| vec![true]),
+/// that was already gone. Also returns the entries.
+async fn delete(tree: &Tree, batch: Vec<ListEntry>) -> (Result<Vec<bool>, ClientError>, Vec<ListEntry>) {
+    if let [ListEntry::Directory(info)] = &batch[..] {
+        // If another client has added an entry, the directory disappears with it.
+        return match tree.remove_directory(info.name.clone(), true, Some(info.inode)).await {
+            Err(ClientError::NotFound { .. }) => (Ok(vec![false]), batch),
+            outcome => (outcome.map(|()| vec![true]), batch),
         };
     }
     let file = |entry: &ListEntry| match entry {
-        ListEntry::File(info) => Some(info.file),
+        ListEntry::File(info) => Some(DeleteFile { path: info.name.clone().into(), expected: Some(info.inode) }),
         ListEntry::Directory(_) => None,
     };
-    let files: Vec<FileId> = batch.iter().filter_map(file).collect();
-    let deleted: BTreeSet<FileId> = tree.delete_listed(prefix, files.clone()).await?.into_iter().collect();
-    Ok(files.iter().map(|file| deleted.contains(file)).collect())
+    let files = batch.iter().filter_map(file).collect();
+    (tree.delete_listed(files).await, batch)
 }
 
 impl Removal {

@@ -1,143 +1,297 @@
-//! Restores deleted files, several at once.
+//! Takes files and directories out of the trash.
+//!
+//! A tree is restored by operation, not by name. Otherwise files would come back that were deleted on purpose long before,
+//! such as the journal of a database, which would roll a transaction back.
 
 use crate::error::{ClientError, ErrorKind};
 use crate::tree::Tree;
+use crate::writer::Replace;
+use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{DeletedFile, DeletedPage, FileInfo, FileTarget, ListDeleted, RemovalReason, Replace};
+use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileInfo, ListDeleted, ListEntry, RemovalReason};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-/// The result of [`Tree::restore_all`](crate::Tree::restore_all): how many files were restored, and how many were not.
+/// Which deletions [`Tree::restore_all`] undoes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreScope {
+    /// Those of the last operation that has deleted something under the prefix.
+    LastOperation,
+    /// Those that are at most this old, in cluster time. Of several with the same name, the last one is undone.
+    Since(Duration),
+}
+
+/// The result of [`Tree::restore_all`]: how much was restored, and how much was not.
 #[derive(Debug, Default)]
 pub struct Restoration {
-    /// Number of restored files.
+    /// Number of restored names of files.
     pub files: u64,
+    /// Number of restored directories. Those that exist only because of their files are not counted.
+    pub directories: u64,
     /// Total size of the restored files in bytes.
     pub bytes: u64,
-    /// Number of deleted files whose names are in use again, or conflict with another name, such as `a/b` with the file
-    /// `a`.
+    /// Number of deleted names that are in use again, or conflict with another name, such as `a/b` with the file `a`.
     pub blocked: u64,
-    /// Number of files that could not be restored.
+    /// Number of files and directories that could not be restored.
     pub failed: u64,
-    /// The error that stopped the restoration before all files were tried, if any.
+    /// The operations whose deletions under the prefix are outside of the scope, the latest first.
+    pub earlier: Vec<EarlierOperation>,
+    /// The error that stopped the restoration before everything was tried, if any.
     pub stopped: Option<ClientError>,
 }
 
+/// An operation whose deletions were not undone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EarlierOperation {
+    /// Time since its first deletion. [`RestoreScope::Since`] needs more than this to undo all of them.
+    pub age: Duration,
+    /// Number of files and directories that it has deleted under the prefix.
+    pub items: u64,
+}
+
 impl Tree {
-    /// Restores the version of a file that was deleted or replaced last, under the name `to`. `replace` is
-    /// [`Replace::Never`] or [`Replace::Any`]. To restore another version, such as the one before a splice, copy its id.
+    /// Restores what was deleted, replaced or overwritten last under a name of a file, as `to`. A removed file keeps its inode, and
+    /// an overwritten version becomes a new file. `replace` is [`Replace::Never`] or [`Replace::Any`]. To restore an earlier
+    /// version, copy its revision.
     ///
     /// # Errors
-    /// No version with this name can be restored, or `to` exists and must not be replaced.
+    /// No file with this name can be restored, or `to` exists and must not be replaced.
     pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        match latest(self, name).await? {
-            Some(deleted) => self.copy(FileTarget::Id(deleted.info.file), to, replace).await,
-            None => Err(ClientError::NotFound { target: FileTarget::Name(name.clone()) }),
+        let mut trash = TrashListing::new(self, name.to_string(), true);
+        while let Some(DeletedFile { entry, reason, .. }) = trash.next().await? {
+            let ListEntry::File(file) = entry else { continue };
+            if to == *name {
+                self.restore_parents(name.as_str()).await?;
+            }
+            if reason == RemovalReason::Overwritten {
+                return self.copy_revision(&file, to, replace).await;
+            }
+            return match self.link(file.inode, to, replace == Replace::Any).await? {
+                ListEntry::File(restored) => Ok(restored),
+                ListEntry::Directory(_) => Err(ClientError::InvalidReply("a restored file is a directory")),
+            };
         }
+        Err(ClientError::NotFound { target: name.clone().into() })
     }
 
-    /// Restores all deleted files whose names begin with `prefix`, several at once. Names that are in use again stay as
-    /// they are. `on_failure` is called for each file that could not be restored.
+    /// Restores the removed directories above a name. New ones would not have their owners and permissions, which may protect it.
+    async fn restore_parents(&self, name: &str) -> Result<(), ClientError> {
+        for (slash, _) in name.match_indices('/') {
+            let removed = TrashListing::new(self, name[..=slash].to_owned(), true).next().await?;
+            if let Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) = removed {
+                match self.link(directory.inode, directory.name, false).await {
+                    // The name is in use again, or another client has restored the directory.
+                    Ok(_)
+                    | Err(
+                        ClientError::NameExists { .. }
+                        | ClientError::Refused(Refusal::NameConflict | Refusal::LinkToDirectory),
+                    ) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Undoes deletions of files and directories whose names begin with `prefix`. They keep their inodes and attributes, and
+    /// hard links are links again. Names that are in use again stay as they are. `on_failure` is called for each file or
+    /// directory that could not be restored.
     pub async fn restore_all(
         &self,
         prefix: impl Into<String>,
-        on_failure: impl FnMut(&FileInfo, &ClientError),
+        scope: RestoreScope,
+        on_failure: impl FnMut(&ListEntry, &ClientError),
     ) -> Restoration {
-        restore_all(self, prefix.into(), on_failure).await
+        let mut run = RestoreRun { tree: self, done: Restoration::default(), directories: Vec::new(), on_failure };
+        if let Err(error) = run.restore(&prefix.into(), scope).await {
+            run.done.stopped.get_or_insert(error);
+        }
+        run.done
     }
 }
 
-/// Returns the version of a file that was deleted or replaced last, if it can still be restored.
-async fn latest(tree: &Tree, name: &FileName) -> Result<Option<DeletedFile>, ClientError> {
-    let mut request = ListDeleted { prefix: name.to_string(), whole_name: true, after: None, limit: 16 };
-    loop {
-        let page = next_page(tree, &mut request).await?;
-        // Appending clients edit long logs to join small appends. Nobody wants these versions back.
-        let wanted = page.files.into_iter().find(|deleted| deleted.reason != RemovalReason::Edited);
-        if wanted.is_some() || request.after.is_none() {
-            return Ok(wanted);
+/// Lists the trash by name, one page at a time. Items with the same name come latest first.
+struct TrashListing<'a> {
+    tree: &'a Tree,
+    /// The request for the next page; absent after the last one.
+    request: Option<ListDeleted>,
+    page: VecDeque<DeletedFile>,
+}
+
+impl<'a> TrashListing<'a> {
+    fn new(tree: &'a Tree, prefix: String, whole_name: bool) -> TrashListing<'a> {
+        let limit = if whole_name { 16 } else { u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX) };
+        TrashListing {
+            tree,
+            request: Some(ListDeleted { prefix, whole_name, after: None, limit }),
+            page: VecDeque::new(),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<DeletedFile>, ClientError> {
+        while self.page.is_empty()
+            && let Some(request) = self.request.take()
+        {
+            let page = self.tree.list_deleted_page(&request).await?;
+            if page.next.is_some() && page.next <= request.after {
+                return Err(ClientError::InvalidReply("a page of deleted files does not follow the previous one"));
+            }
+            self.request = page.next.map(|next| ListDeleted { after: Some(next), ..request });
+            self.page = page.files.into();
+        }
+        Ok(self.page.pop_front())
+    }
+
+    /// Returns the next name that was deleted. Replaced names and overwritten versions have a successor.
+    async fn next_deleted(&mut self) -> Result<Option<DeletedFile>, ClientError> {
+        loop {
+            match self.next().await? {
+                Some(item) if item.reason != RemovalReason::Deleted => {}
+                next => return Ok(next),
+            }
         }
     }
 }
 
-/// Requests the next page of deleted files. Afterwards, `request.after` is `None` if this was the last page.
-async fn next_page(tree: &Tree, request: &mut ListDeleted) -> Result<DeletedPage, ClientError> {
-    let page = tree.list_deleted_page(request).await?;
-    if page.next.is_some() && page.next <= request.after {
-        return Err(ClientError::InvalidReply("a page of deleted files does not follow the previous one"));
-    }
-    request.after.clone_from(&page.next);
-    Ok(page)
+/// The deletions that a restoration undoes.
+enum Selection {
+    Operation(OperationId),
+    /// Those with at least this [`DeletedFile::number`]. Ages cannot be used twice, because they grow.
+    From(u64),
 }
 
-/// Restores all deleted files whose names begin with `prefix`. Implements [`Tree::restore_all`](crate::Tree::restore_all).
-async fn restore_all(tree: &Tree, prefix: String, mut on_failure: impl FnMut(&FileInfo, &ClientError)) -> Restoration {
-    let mut done = Restoration::default();
-    let mut copies = FuturesUnordered::new();
-    let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
-    let mut request = ListDeleted { prefix, whole_name: false, after: None, limit };
-    let mut last_name: Option<FileName> = None;
-    while done.stopped.is_none() {
-        let page = match next_page(tree, &mut request).await {
-            Ok(page) => page,
-            Err(error) => {
-                done.stopped = Some(error);
-                break;
+impl Selection {
+    /// Reads the trash, and returns the deletions in `scope` and the other operations.
+    async fn find(
+        mut trash: TrashListing<'_>,
+        scope: RestoreScope,
+    ) -> Result<(Option<Selection>, Vec<EarlierOperation>), ClientError> {
+        // Each operation with the number of its last deletion.
+        let mut others = BTreeMap::<OperationId, (u64, EarlierOperation)>::new();
+        let mut first = None::<u64>;
+        while let Some(DeletedFile { operation, number, removed_ms, .. }) = trash.next_deleted().await? {
+            let age = Duration::from_millis(removed_ms);
+            if matches!(scope, RestoreScope::Since(since) if age <= since) {
+                first = Some(first.map_or(number, |first| first.min(number)));
+                continue;
             }
+            let (last, other) = others.entry(operation).or_insert((number, EarlierOperation { age, items: 0 }));
+            (*last, *other) = (number.max(*last), EarlierOperation { age: age.max(other.age), items: other.items + 1 });
+        }
+        let mut others: Vec<_> = others.into_iter().collect();
+        others.sort_by_key(|(_, (last, _))| Reverse(*last));
+        let mut others = others.into_iter();
+        let selection = match scope {
+            RestoreScope::LastOperation => others.next().map(|(operation, _)| Selection::Operation(operation)),
+            RestoreScope::Since(_) => first.map(Selection::From),
         };
-        for DeletedFile { info, reason, .. } in page.files {
-            if done.stopped.is_some() {
-                break;
-            }
-            if reason == RemovalReason::Edited {
-                continue;
-            }
-            // The latest version of a name comes first. If it was replaced, its successor was moved or still exists.
-            let is_latest = last_name.as_ref() != Some(&info.name);
-            last_name = Some(info.name.clone());
-            if !is_latest || reason != RemovalReason::Deleted {
-                continue;
-            }
-            copies.push(async move {
-                (tree.copy(FileTarget::Id(info.file), info.name.clone(), Replace::Never).await, info)
-            });
-            if copies.len() >= CHANGES_IN_FLIGHT_MAX
-                && let Some((outcome, info)) = copies.next().await
-            {
-                done.count(&info, outcome, &mut on_failure);
-            }
-        }
-        if request.after.is_none() {
-            break;
+        Ok((selection, others.map(|(_, (_, other))| other).collect()))
+    }
+
+    fn has(&self, item: &DeletedFile) -> bool {
+        match *self {
+            Selection::Operation(operation) => item.operation == operation,
+            Selection::From(first) => item.number >= first,
         }
     }
-    while let Some((outcome, info)) = copies.next().await {
-        done.count(&info, outcome, &mut on_failure);
-    }
-    done
 }
 
-impl Restoration {
-    fn count(
-        &mut self,
-        file: &FileInfo,
-        outcome: Result<FileInfo, ClientError>,
-        on_failure: &mut impl FnMut(&FileInfo, &ClientError),
-    ) {
-        match outcome {
-            Ok(restored) => {
-                self.files += 1;
-                self.bytes = self.bytes.saturating_add(restored.size);
+/// One call of [`Tree::restore_all`].
+struct RestoreRun<'a, F> {
+    tree: &'a Tree,
+    done: Restoration,
+    /// The restored directories, with the attributes that they had in the trash.
+    directories: Vec<DirectoryInfo>,
+    on_failure: F,
+}
+
+impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
+    async fn restore(&mut self, prefix: &str, scope: RestoreScope) -> Result<(), ClientError> {
+        let tree = self.tree;
+        let list = || TrashListing::new(tree, prefix.to_owned(), false);
+        let (selection, earlier) = Selection::find(list(), scope).await?;
+        self.done.earlier = earlier;
+        let Some(selection) = selection else { return Ok(()) };
+        tree.restore_parents(prefix.trim_end_matches('/')).await?;
+        let (mut trash, mut links, mut last_name) = (list(), FuturesUnordered::new(), None);
+        while self.done.stopped.is_none() {
+            let item = match trash.next_deleted().await {
+                Ok(Some(item)) => item,
+                ended => {
+                    self.done.stopped = ended.err();
+                    break;
+                }
+            };
+            let name = Some(item.entry.text());
+            if !selection.has(&item) || name == last_name {
+                continue;
             }
-            Err(ClientError::NameExists { .. } | ClientError::Refused(Refusal::NameConflict)) => self.blocked += 1,
-            Err(error) => {
-                self.failed += 1;
-                on_failure(file, &error);
+            last_name = name;
+            match &item.entry {
+                // A directory is listed before everything in it.
+                ListEntry::Directory(directory) => {
+                    let restored = self.restore_directory(directory).await;
+                    self.count(&item.entry, restored);
+                }
+                ListEntry::File(file) => {
+                    let linking = tree.link(file.inode, file.name.clone(), false);
+                    links.push(async move { (item.entry, linking.await) });
+                }
+            }
+            if links.len() >= CHANGES_IN_FLIGHT_MAX
+                && let Some((entry, linked)) = links.next().await
+            {
+                self.count(&entry, linked.map(|_| true));
+            }
+        }
+        while let Some((entry, linked)) = links.next().await {
+            self.count(&entry, linked.map(|_| true));
+        }
+        if self.done.stopped.is_some() { Ok(()) } else { tree.set_directory_times(&self.directories).await }
+    }
+
+    /// Restores a directory. Returns false if a user has created it again. Its files then go into the new one.
+    async fn restore_directory(&mut self, directory: &DirectoryInfo) -> Result<bool, ClientError> {
+        let (tree, name) = (self.tree, &directory.name);
+        let inode = match tree.link(directory.inode, name.clone(), false).await {
+            Ok(restored) => restored.inode(),
+            Err(error) if is_name_in_use(&error) => match tree.find(name.clone()).await? {
+                Some(ListEntry::Directory(present)) if present.is_kept => return Ok(false),
+                // It exists only because of its entries, such as those that were restored before.
+                Some(ListEntry::Directory(_)) => tree.make_directory(name.clone(), directory.attributes).await?.inode,
+                _ => return Err(error),
+            },
+            Err(error) => return Err(error),
+        };
+        self.directories.push(DirectoryInfo { inode, ..directory.clone() });
+        Ok(true)
+    }
+
+    fn count(&mut self, entry: &ListEntry, is_restored: Result<bool, ClientError>) {
+        let done = &mut self.done;
+        match (is_restored, entry) {
+            (Ok(false), _) => {}
+            (Ok(true), ListEntry::Directory(_)) => done.directories += 1,
+            (Ok(true), ListEntry::File(file)) => {
+                done.files += 1;
+                done.bytes = done.bytes.saturating_add(file.size);
+            }
+            (Err(error), _) if is_name_in_use(&error) => done.blocked += 1,
+            (Err(error), _) => {
+                done.failed += 1;
+                (self.on_failure)(entry, &error);
                 if error.kind() == ErrorKind::Unavailable {
-                    self.stopped.get_or_insert(error);
+                    done.stopped.get_or_insert(error);
                 }
             }
         }
     }
+}
+
+fn is_name_in_use(error: &ClientError) -> bool {
+    matches!(error, ClientError::NameExists { .. } | ClientError::Refused(Refusal::NameConflict))
 }

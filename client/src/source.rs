@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dfs_core::checksum::crc32c_append;
+use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 use dfs_transport::world::Scope;
 use std::cmp::Ordering;
@@ -128,12 +129,7 @@ impl FileSource {
     /// modification times.
     #[must_use]
     pub fn attributes(&self) -> Option<FileAttributes> {
-        Some(FileAttributes {
-            modified: self.modified?.into(),
-            mode: Some(self.mode.into()),
-            is_link: false,
-            owner: None,
-        })
+        Some(FileAttributes { mode: Some(self.mode.into()), ..FileTime::from(self.modified?).into() })
     }
 
     fn changed(&self) -> io::Error {

@@ -3,194 +3,292 @@
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::listing::Listing;
-use dfs_core::id::{FileId, GroupIndex};
+use crate::writer::{FileCopy, FileWriter, Replace};
+use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LOCATE_PAGE_MAX};
 use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AttributeChange, CopyFile, DeleteFile, DeleteFiles, DeletedPage, EntryPage, ExtendedChange, ExtentList,
-    FileAttributes, FileInfo, FileTarget, FindEntry, GroupPage, ListDeleted, ListEntry, ListExtents, ListFiles,
-    ListLevel, ListUploads, LocateGroups, MakeDirectory, MoveName, MovedName, RemoveDirectory, Replace, Replication,
-    SetAttributes, SetReplication, ShowReplication, StatFile, UploadList,
+    AttributeChange, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExtendedChange, ExtentList,
+    FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, GroupPage, ListDeleted, ListEntry, ListExtents,
+    ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink, MoveName, MovedName, Once, Purge, Purged,
+    RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes, SetReplication, ShowReplication, StatFile,
+    UploadList,
 };
 use futures_util::{TryStreamExt, stream};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The operations on the names of a cluster. They need only the metadata leader. See [`Client::tree`](crate::Client::tree).
 #[derive(Clone, Debug)]
-pub struct Tree(pub(crate) Arc<ClientContext>);
+pub struct Tree {
+    client: Arc<ClientContext>,
+    /// The operation of all changes. If absent, each call is an operation of its own.
+    operation: Option<OperationId>,
+}
 
 impl Tree {
+    pub(crate) fn new(client: Arc<ClientContext>) -> Tree {
+        Tree { client, operation: None }
+    }
+
+    /// Returns a tree whose changes all belong to one operation. [`Tree::restore_all`] undoes their removals together.
+    #[must_use]
+    pub fn in_operation(&self, operation: OperationId) -> Tree {
+        Tree { operation: Some(operation), ..self.clone() }
+    }
+
+    /// Returns the operation for the next call.
+    pub(crate) fn operation(&self) -> OperationId {
+        self.operation.unwrap_or_else(|| self.client.new_operation())
+    }
+
+    /// Sends a request that takes effect once, however often it has to be repeated.
+    async fn ask_once<R>(&self, request: R, subject: Subject<'_>) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        let key = self.client.new_key().await?;
+        let key = RequestKey { operation: self.operation.unwrap_or(key.operation), ..key };
+        self.client.leader.ask(&key.of(request), subject).await
+    }
+
     /// Returns the metadata of a file, such as its size and modification time.
     ///
     /// # Errors
     /// The file does not exist.
-    pub async fn stat(&self, target: FileTarget) -> Result<FileInfo, ClientError> {
-        let request = StatFile { target };
-        self.0.leader.ask(&request, Subject::File(&request.target)).await
+    pub async fn stat(&self, target: impl Into<FileTarget>) -> Result<FileInfo, ClientError> {
+        let request = StatFile { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
     /// Lists the files whose names begin with `prefix`, sorted by name.
     #[must_use]
     pub fn list(&self, prefix: impl Into<String>) -> Listing {
-        Listing::new(self.0.clone(), prefix.into())
+        Listing::new(self.client.clone(), prefix.into())
     }
 
     /// Returns one page of a list of files. [`Tree::list`] requests all pages in turn.
     pub async fn list_page(&self, request: &ListFiles) -> Result<EntryPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.client.leader.ask(request, Subject::Cluster).await
     }
 
     /// Returns one page of the files and subdirectories of a directory.
     pub async fn list_level_page(&self, request: &ListLevel) -> Result<EntryPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.client.leader.ask(request, Subject::Cluster).await
     }
 
     /// Returns one page of the list of uploads in progress.
     pub async fn list_uploads_page(&self, request: &ListUploads) -> Result<UploadList, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.client.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Returns one page of the list of deleted and replaced files that can be restored.
+    /// Returns one page of the trash: the files, versions and directories that can be restored.
     pub async fn list_deleted_page(&self, request: &ListDeleted) -> Result<DeletedPage, ClientError> {
-        self.0.leader.ask(request, Subject::Cluster).await
+        self.client.leader.ask(request, Subject::Cluster).await
     }
 
-    /// Deletes a file. It can be restored for a while.
+    /// Removes a name of a file. It can be restored for a while.
     ///
     /// # Errors
-    /// The file does not exist.
-    pub async fn delete(&self, target: FileTarget) -> Result<FileInfo, ClientError> {
-        let request = DeleteFile { target };
-        self.0.ask_once(&request, Subject::File(&request.target)).await
+    /// The file does not exist, or is not the `expected` one.
+    pub async fn delete(&self, path: impl Into<FilePath>, expected: Option<InodeId>) -> Result<FileInfo, ClientError> {
+        let path = path.into();
+        self.ask_once(DeleteFile { path: path.clone(), expected }, Subject::File(&FileTarget::Path(path))).await
     }
 
-    /// Deletes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) listed files, and returns the ids of the
-    /// deleted ones. Files that were deleted, replaced or moved away from `prefix` after they were listed are left out.
-    pub async fn delete_listed(
-        &self,
-        prefix: impl Into<String>,
-        files: Vec<FileId>,
-    ) -> Result<Vec<FileId>, ClientError> {
-        let request = DeleteFiles { prefix: prefix.into(), files };
-        self.0.ask_once(&request, Subject::Cluster).await
+    /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) names of files. Returns for each whether it was
+    /// removed. Names that are gone, or belong to another file than the expected one, are left out.
+    pub async fn delete_listed(&self, files: Vec<DeleteFile>) -> Result<Vec<bool>, ClientError> {
+        let count = files.len();
+        let deleted = self.ask_once(DeleteFiles { files }, Subject::Cluster).await?;
+        if deleted.len() == count {
+            Ok(deleted)
+        } else {
+            Err(ClientError::InvalidReply("a deletion has too few or too many results"))
+        }
     }
 
-    /// Creates a directory, and the directories in its path that do not exist. It stays when it is empty. If the
-    /// directory exists, it gets these attributes, unless they have no permissions.
+    /// Creates a directory. It stays when it is empty. If the directory exists, it gets these attributes, unless they have no
+    /// permissions.
     ///
     /// # Errors
     /// A file has this name, or the name of a directory in its path.
     pub async fn make_directory(
         &self,
-        name: FileName,
+        path: impl Into<FilePath>,
         attributes: impl Into<FileAttributes>,
-    ) -> Result<(), ClientError> {
-        let request = MakeDirectory { name, attributes: attributes.into(), is_exclusive: false };
-        self.0.ask_once(&request, Subject::Upload(&request.name)).await
+    ) -> Result<DirectoryInfo, ClientError> {
+        let path = path.into();
+        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: false };
+        self.ask_once(request, Subject::NewName(&path)).await
+    }
+
+    /// Like [`Tree::make_directory`], but fails if the directory exists.
+    pub async fn make_new_directory(
+        &self,
+        path: impl Into<FilePath>,
+        attributes: impl Into<FileAttributes>,
+    ) -> Result<DirectoryInfo, ClientError> {
+        let path = path.into();
+        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: true };
+        self.ask_once(request, Subject::NewName(&path)).await
     }
 
     /// Removes a directory. If it is not empty, it is removed together with its last entry if `when_empty` is true, and
     /// the request fails otherwise.
     ///
     /// # Errors
-    /// The directory does not exist, or is not empty.
-    pub async fn remove_directory(&self, name: FileName, when_empty: bool) -> Result<(), ClientError> {
-        let target = FileTarget::Name(name.clone());
-        let request = RemoveDirectory { name, when_empty };
-        self.0.ask_once(&request, Subject::File(&target)).await
+    /// The directory does not exist, is not the `expected` one, or is not empty.
+    pub async fn remove_directory(
+        &self,
+        path: impl Into<FilePath>,
+        when_empty: bool,
+        expected: Option<InodeId>,
+    ) -> Result<(), ClientError> {
+        let path = path.into();
+        let request = RemoveDirectory { path: path.clone(), when_empty, expected };
+        self.ask_once(request, Subject::File(&FileTarget::Path(path))).await
     }
 
     /// Renames a file, or a directory with everything in it. Existing files are never replaced.
     ///
     /// # Errors
     /// `from` does not exist, `to` already exists, or `to` is not allowed as a name.
-    pub async fn move_name(&self, from: FileName, to: FileName) -> Result<MovedName, ClientError> {
-        self.rename(from, to, false).await
+    pub async fn move_name(
+        &self,
+        from: impl Into<FilePath>,
+        to: impl Into<FilePath>,
+    ) -> Result<MovedName, ClientError> {
+        self.rename(MoveName { from: from.into(), to: to.into(), replaces: false, expected: None }).await
     }
 
-    /// Copies a file. No data is transferred: both files use the same chunks. `replace` is [`Replace::Never`] or
-    /// [`Replace::Any`].
-    ///
-    /// # Errors
-    /// `from` does not exist, or `to` exists and must not be replaced.
-    pub async fn copy(&self, from: FileTarget, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        let request = CopyFile { from, to, replace };
-        match self.0.ask_once(&request, Subject::Upload(&request.to)).await {
-            Err(ClientError::Refused(Refusal::NotFound)) => Err(ClientError::NotFound { target: request.from }),
-            copied => copied,
-        }
+    /// Like [`Tree::move_name`], with all options.
+    pub async fn rename(&self, request: MoveName) -> Result<MovedName, ClientError> {
+        let (from, to) = (FileTarget::Path(request.from.clone()), request.to.clone());
+        self.ask_once(request, Subject::Move { from: &from, to: &to }).await
     }
 
-    /// Returns the extents of a file whose bytes were not uploaded at once.
+    /// Gives a file another name (a hard link), or takes a file or directory out of the trash. With `replaces`, a file takes the
+    /// name from another file.
     ///
     /// # Errors
-    /// This version of the file does not exist.
-    pub async fn extents(&self, file: FileId) -> Result<ExtentList, ClientError> {
-        self.0.leader.ask(&ListExtents { file, extents: None }, Subject::Version(file)).await
+    /// The inode does not exist or is a directory that has a name, or `path` exists and must not be replaced.
+    pub async fn link(
+        &self,
+        inode: InodeId,
+        path: impl Into<FilePath>,
+        replaces: bool,
+    ) -> Result<ListEntry, ClientError> {
+        let to = path.into();
+        let request = MakeLink { inode, path: to.clone(), replaces };
+        self.ask_once(request, Subject::Move { from: &FileTarget::Inode(inode), to: &to }).await
     }
 
-    /// Returns which storage nodes hold the chunks of one version of a file, one page at a time. The page begins with
-    /// the group `first`. A group is up to 16 consecutive chunks. `content` is `file`, or the content of one of its
-    /// extents.
+    /// Copies a file to a new inode. No data is transferred: both files use the same chunks.
     ///
     /// # Errors
-    /// This version of the file does not exist.
+    /// `from` does not exist, `to` exists and must not be replaced, or `replace` is [`Replace::Append`].
+    pub async fn copy(
+        &self,
+        from: impl Into<FileTarget>,
+        to: impl Into<FilePath>,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        let to = to.into();
+        self.copy_revision(&self.stat(from).await?, to, replace).await
+    }
+
+    /// Like [`Tree::copy`], for a file that was looked up or listed before.
+    pub async fn copy_revision(
+        &self,
+        source: &FileInfo,
+        to: impl Into<FilePath>,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
+        let writer = FileWriter::new(&self.client).in_operation(self.operation());
+        Ok(writer.write(&mut FileCopy::new(self, source, to.into(), replace)).await?.file)
+    }
+
+    /// Returns the extents of a revision of a file.
+    ///
+    /// # Errors
+    /// This revision is not stored any more.
+    pub async fn extents(&self, revision: Revision) -> Result<ExtentList, ClientError> {
+        self.client.leader.ask(&ListExtents { revision }, Subject::File(&FileTarget::Revision(revision))).await
+    }
+
+    /// Returns which storage nodes hold the chunks of one blob of a file, one page at a time. The page begins with the group
+    /// `first`. A group is up to 16 consecutive chunks.
+    ///
+    /// # Errors
+    /// The file does not exist, or does not use this blob.
     pub async fn locate_page(
         &self,
-        file: FileId,
-        content: FileId,
+        inode: InodeId,
+        blob: BlobNumber,
         first: GroupIndex,
     ) -> Result<GroupPage, ClientError> {
         let limit = u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX);
-        let request = LocateGroups { file, content, first, limit };
-        self.0.leader.ask(&request, Subject::Version(file)).await
+        let request = LocateGroups { inode, blob, first, limit };
+        self.client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await
     }
 
-    /// Returns the file or directory with this name, if there is one.
-    pub async fn find(&self, name: FileName) -> Result<Option<ListEntry>, ClientError> {
-        self.0.leader.ask(&FindEntry { name }, Subject::Cluster).await
+    /// Returns the file or directory with this name or id, if there is one.
+    pub async fn find(&self, target: impl Into<FileTarget>) -> Result<Option<ListEntry>, ClientError> {
+        let request = FindEntry { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Changes the attributes of a file or directory. The directory then stays when it is empty.
+    /// Changes the attributes of a file or directory, and returns it. The directory then stays when it is empty.
     ///
     /// # Errors
     /// The target does not exist, or its extended attributes would be too large.
     pub async fn set_attributes(
         &self,
-        target: FileTarget,
+        target: impl Into<FileTarget>,
         change: AttributeChange,
         extended: Option<ExtendedChange>,
-    ) -> Result<(), ClientError> {
-        let request = SetAttributes { target, change, extended };
-        self.0.ask_once(&request, Subject::File(&request.target)).await
+    ) -> Result<ListEntry, ClientError> {
+        let target = target.into();
+        self.ask_once(SetAttributes { target: target.clone(), change, extended }, Subject::File(&target)).await
     }
 
-    /// Like [`Tree::make_directory`], but fails if the directory exists.
-    pub async fn make_new_directory(&self, name: FileName, attributes: FileAttributes) -> Result<(), ClientError> {
-        let request = MakeDirectory { name, attributes, is_exclusive: true };
-        self.0.ask_once(&request, Subject::Upload(&request.name)).await
+    /// Reserves ids for files that this client creates later. See [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
+    pub async fn reserve_inodes(&self) -> Result<Range<InodeId>, ClientError> {
+        self.ask_once(ReserveInodes, Subject::Cluster).await
     }
 
-    /// Like [`Tree::move_name`]. With `replaces`, a file replaces a file, and a directory replaces an empty directory.
-    pub async fn rename(&self, from: FileName, to: FileName, replaces: bool) -> Result<MovedName, ClientError> {
-        let request = MoveName { from, to, replaces };
-        self.0.ask_once(&request, Subject::Move { from: &request.from, to: &request.to }).await
+    /// Ends the grace period of everything in the trash whose name begins with `prefix`, or is `prefix` if `whole_name` is true.
+    /// It cannot be restored afterwards, and its space is freed soon.
+    pub async fn purge(&self, prefix: impl Into<String>, whole_name: bool) -> Result<Purged, ClientError> {
+        let request = Purge { prefix: prefix.into(), whole_name };
+        let mut all = Purged { more: true, ..Purged::default() };
+        while all.more {
+            let Purged { files, bytes, more } = self.ask_once(request.clone(), Subject::Cluster).await?;
+            all = Purged { files: all.files + files, bytes: all.bytes.saturating_add(bytes), more };
+        }
+        Ok(all)
     }
 
     /// Returns the number of copies of a file, or of new files below a directory.
-    pub async fn replication(&self, name: FileName) -> Result<Replication, ClientError> {
-        self.0.leader.ask(&ShowReplication { name: name.clone() }, Subject::File(&FileTarget::Name(name))).await
+    pub async fn replication(&self, target: impl Into<FileTarget>) -> Result<Replication, ClientError> {
+        let request = ShowReplication { target: target.into() };
+        self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
     /// Changes the number of copies of a file, or of new files below a directory. With `None` it is inherited. Does not wait until
     /// copies are made or deleted.
     ///
     /// # Errors
-    /// Nothing has the name, or the cluster has fewer storage nodes than copies.
-    pub async fn set_replication(&self, name: FileName, copies: Option<u8>) -> Result<Replication, ClientError> {
-        let (target, now) = (FileTarget::Name(name.clone()), self.0.world.wall_clock.now());
-        self.0.ask_once(&SetReplication { name, copies, now }, Subject::File(&target)).await
+    /// The target does not exist, or the cluster has fewer storage nodes than copies.
+    pub async fn set_replication(
+        &self,
+        target: impl Into<FileTarget>,
+        copies: Option<u8>,
+    ) -> Result<Replication, ClientError> {
+        let target = target.into();
+        self.ask_once(SetReplication { target: target.clone(), copies }, Subject::File(&target)).await
     }
 
     /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.
@@ -198,7 +296,7 @@ impl Tree {
         let files = stream::try_unfold(self.list(format!("{directory}/")), async |mut listing| {
             Ok(listing.next().await?.map(|file| (file.name, listing)))
         });
-        let inherit = async |name| match self.set_replication(name, None).await {
+        let inherit = async |name: FileName| match self.set_replication(name, None).await {
             Err(ClientError::NotFound { .. }) => Ok(()),
             changed => changed.map(|_| done()),
         };

@@ -1,11 +1,11 @@
-//! Uploads a file.
+//! Uploads the bytes of a source as a blob.
 //!
 //! A chunker reads the source and splits it into chunks with checksums, as far ahead as memory allows. The metadata
 //! leader chooses the storage nodes for each group of up to 16 consecutive chunks; this choice is called a placement.
 //! The upload requests each placement before it is needed, and reports durable chunks with the same request. It sends
 //! several chunks at once, each to its primary: the storage node that forwards the chunk to the other replicas.
 //!
-//! The file becomes visible when it is committed. An upload that fails or is dropped leaves nothing visible.
+//! The bytes become visible when the [`FileWriter`](crate::FileWriter) commits them. An upload that fails or is dropped leaves nothing visible.
 //!
 //! [`plan`] decides what to do next and uses no network. This file carries out the decisions.
 //!
@@ -14,7 +14,6 @@
 
 mod chunk_feed;
 mod chunker;
-mod merge;
 mod plan;
 mod reaction;
 mod report;
@@ -24,8 +23,7 @@ mod small_file;
 mod staged;
 mod transfer;
 
-pub(crate) use merge::{make_room, merge};
-pub use request::{Resume, UploadRequest};
+pub use request::{Resume, StageRequest, UploadRequest};
 pub use staged::StagedUpload;
 
 use crate::context::ClientContext;
@@ -37,12 +35,11 @@ use crate::source::Source;
 use chunk_feed::{ChunkFeed, NextChunk, StoredChecksums};
 use chunker::{Chunk, Chunker};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkIndex, FileId, UploadNonce};
-use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
+use dfs_core::id::{BlobNumber, ChunkIndex, UploadNonce};
+use dfs_core::time::FileTime;
 use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
-    CommitFile, CreateFile, CreatedFile, FileInfo, FoundUpload, GroupPlacement, Replace, ResumeUpload,
+    CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement, ResumeUpload, UploadTarget, UploadedBytes,
 };
 use dfs_transport::world::Stopwatch;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture};
@@ -50,9 +47,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use plan::{ChunkWrite, UploadPlan, UploadStep, UploadTimeouts};
 use reaction::Reaction;
 use resume_state::{InterruptedUpload, ResumeState};
-use staged::CommitRequest;
 use std::collections::BTreeMap;
-use std::future::{Future, pending, ready};
+use std::future::{Future, pending};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -60,113 +56,126 @@ use tokio::time::Instant;
 /// Number of chunks to read ahead, in addition to the chunks that are being sent.
 const AHEAD: usize = 2;
 
-/// Uploads the bytes of `source` as a new file. Implements [`Client::upload`](crate::Client::upload).
-pub(crate) async fn upload<S: Source>(
-    client: &Arc<ClientContext>,
-    source: S,
-    request: UploadRequest<'_>,
-) -> Result<FileInfo, ClientError> {
-    let request = &request;
-    let commit = |staged: StagedUpload| async move {
-        loop {
-            match staged.clone().commit(client, None, request.progress).await {
-                Err(ClientError::Refused(Refusal::TooManyExtents)) if request.replace == Replace::Append => {
-                    make_room(client, &request.name).await?;
-                }
-                committed => return committed,
-            }
-        }
-    };
-    send(client, source, request, commit).await
-}
-
-/// Uploads the bytes of `source` for an edit. Implements [`Client::stage`](crate::Client::stage).
+/// Makes the bytes of `source` durable. Implements [`Client::stage`](crate::Client::stage).
 pub(crate) async fn stage<S: Source>(
-    client: &Arc<ClientContext>,
+    client: &ClientContext,
     source: S,
-    request: UploadRequest<'_>,
+    request: StageRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
-    let request = UploadRequest { replace: Replace::Edit, resume: Resume::Never, ..request };
-    send(client, source, &request, |staged| ready(Ok(staged))).await
+    let mut stager = Stager::new(client, source, request);
+    let staged = stager.stage().await?;
+    stager.finish();
+    Ok(staged)
 }
 
-/// Makes the bytes of `source` durable, and then calls `finish`.
-async fn send<S: Source, T, F: Future<Output = Result<T, ClientError>>>(
-    client: &Arc<ClientContext>,
-    source: S,
-    request: &UploadRequest<'_>,
-    finish: impl Fn(StagedUpload) -> F,
-) -> Result<T, ClientError> {
-    let progress = request.progress;
-    let parallel = request.parallel.clamp(1, PARALLEL_MAX);
-    let said = source.size();
-    let budget = MemoryBudget::new(request.chunk_size, parallel + AHEAD);
-    let mut chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
-    progress.started(said.or(request.size_hint));
+/// Makes the bytes of one source durable. It keeps a small source in memory, and can upload it a second time.
+pub(crate) struct Stager<'a, S> {
+    client: &'a ClientContext,
+    request: StageRequest<'a>,
+    /// The size of the source in bytes, if it is known.
+    said: Option<u64>,
+    /// Absent once an open upload has taken the source.
+    chunker: Option<Chunker<S>>,
+    /// The only chunk of a source that was staged as a small blob.
+    small: Option<Chunk>,
+}
 
-    // The first chunk is read before the first request. So an unreadable source starts no upload, and the size of a short
-    // pipe is known.
-    let first = chunker.next().await?;
-    let size_hint = match &first {
-        None => Some(0),
-        Some(chunk) if said.is_none() && chunk.sums.length < request.chunk_size.bytes() => Some(chunker.given()),
-        Some(_) => said.or(request.size_hint).filter(|size| *size > 0),
-    };
-    let settings = &client.settings;
-    let patience = UploadTimeouts {
-        group: settings.operation_timeout,
-        node_first: settings.write_patience.min(settings.stall_timeout),
-        node_max: settings.stall_timeout,
-    };
-    let is_small = small_file::is_small(request, said, first.as_ref());
-    if is_small {
-        if said.is_some() && first.is_some() {
-            // Fails if the source has more bytes than it said.
-            chunker.next().await?;
+impl<'a, S: Source> Stager<'a, S> {
+    pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
+        let request = StageRequest { parallel: request.parallel.clamp(1, PARALLEL_MAX), ..request };
+        let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, request.parallel + AHEAD));
+        let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
+        Stager { client, request, said, chunker: Some(chunker), small: None }
+    }
+
+    /// Returns true if [`Stager::stage`] can be called once more after it has succeeded.
+    pub(crate) fn can_stage_again(&self) -> bool {
+        self.small.is_some()
+    }
+
+    /// Uploads the source. A second call uploads a small source like a large one.
+    pub(crate) async fn stage(&mut self) -> Result<StagedUpload, ClientError> {
+        let mut chunker = self.chunker.take().expect("a large source is staged once");
+        if let Some(first) = self.small.take() {
+            return Box::pin(self.send(chunker, first)).await;
         }
-        if let Some(staged) = small_file::stage(client, request, first.as_ref(), patience.node_first).await? {
-            match finish(staged).await {
-                Err(error) if error.needs_new_upload() => {}
-                finished => return finished.inspect(|_| progress.advanced(chunker.given())),
+        self.request.progress.started(self.said.or(self.request.size_hint));
+        // The first chunk is read before the first request. So an unreadable source starts no upload, and the size of a short
+        // pipe is known.
+        let Some(first) = chunker.next().await? else { return Ok(StagedUpload::default()) };
+        if small_file::is_small(&self.request, self.said, &first) {
+            if self.said.is_some() {
+                // Fails if the source has more bytes than it said.
+                chunker.next().await?;
+            }
+            let patience = self.timeouts().node_first;
+            if let Some(staged) = Box::pin(small_file::stage(self.client, &self.request, &first, patience)).await? {
+                (self.chunker, self.small) = (Some(chunker), Some(first));
+                return Ok(staged);
             }
         }
+        Box::pin(self.send(chunker, first)).await
     }
-    let checksum = first.as_ref().map(|chunk| chunk.sums.checksum());
-    let opened = OpenedUpload::new(client, request, (said, checksum), size_hint).await?;
-    let OpenedUpload { file, nonce, first_group, resume_state, interrupted } = opened;
-    let resume_state = Arc::new(resume_state);
 
-    let chunks_total = said.map(|size| request.chunk_size.chunk_count(size));
-    let mut plan = UploadPlan::new(file, nonce, chunks_total, parallel, patience, Arc::clone(&resume_state));
-    let primary = first_group.as_ref().and_then(|group| Some(group.primary_and_replicas(ChunkIndex(0))?.0.node));
-    if let Some(placement) = first_group {
-        plan.handle_placed(placement)?;
-    }
-    let failed = client.peer_health.failed();
-    if is_small && primary.is_some_and(|primary| failed.contains(&primary)) {
-        plan.avoid(&failed);
-    }
-    let recorded = interrupted.map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
-    let mut feed = ChunkFeed::new(chunker, resume_state, first, recorded);
-    let (sender, fed) = mpsc::channel(1);
-    let feeding = async {
-        while let Some(next) = feed.next().await? {
-            // Sending fails only if the upload has failed, which ends this future too.
-            let _ = sender.send(next).await;
+    /// Reports the progress of a small source, once it is certain that it is not uploaded again.
+    pub(crate) fn finish(self) {
+        if let Some(chunk) = self.small {
+            self.request.progress.advanced(chunk.sums.length.into());
         }
-        drop(sender);
-        Ok::<(), ClientError>(())
-    };
-    let mut run = RunningUpload::new(client, plan, &request.name, progress);
-    tokio::try_join!(feeding, run.drive(fed))?;
-    let reports = run.plan.take_last_reports();
-    let commit = CommitFile { file, nonce, size: feed.given(), reports, edit: None };
-    finish(StagedUpload(CommitRequest::Large(request.name.clone(), commit))).await
+    }
+
+    fn timeouts(&self) -> UploadTimeouts {
+        let settings = &self.client.settings;
+        UploadTimeouts {
+            group: settings.operation_timeout,
+            node_first: settings.write_patience.min(settings.stall_timeout),
+            node_max: settings.stall_timeout,
+        }
+    }
+
+    /// Opens an upload, and sends `first` and the other chunks of the source.
+    async fn send(&mut self, chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
+        let (client, request, said) = (self.client, &self.request, self.said);
+        let size_hint = match said {
+            None if first.sums.length < request.chunk_size.bytes() => Some(chunker.given()),
+            _ => said.or(request.size_hint).filter(|size| *size > 0),
+        };
+        let opened = OpenedUpload::new(client, request, (said, Some(first.sums.checksum())), size_hint).await?;
+        let OpenedUpload { blob, nonce, first_group, resume_state, interrupted } = opened;
+        let resume_state = Arc::new(resume_state);
+
+        let chunks_total = said.map(|size| request.chunk_size.chunk_count(size));
+        let mut plan =
+            UploadPlan::new(blob, nonce, chunks_total, request.parallel, self.timeouts(), Arc::clone(&resume_state));
+        let primary = first_group.as_ref().and_then(|group| Some(group.primary_and_replicas(ChunkIndex(0))?.0.node));
+        if let Some(placement) = first_group {
+            plan.handle_placed(placement)?;
+        }
+        let failed = client.peer_health.failed();
+        if small_file::is_small(request, said, &first) && primary.is_some_and(|primary| failed.contains(&primary)) {
+            plan.avoid(&failed);
+        }
+        let recorded = interrupted.map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
+        let mut feed = ChunkFeed::new(chunker, resume_state, first, recorded);
+        let (sender, fed) = mpsc::channel(1);
+        let feeding = async {
+            while let Some(next) = feed.next().await? {
+                // Sending fails only if the upload has failed, which ends this future too.
+                let _ = sender.send(next).await;
+            }
+            drop(sender);
+            Ok::<(), ClientError>(())
+        };
+        let mut run = RunningUpload::new(client, plan, &request.target, request.progress);
+        tokio::try_join!(feeding, run.drive(fed))?;
+        let reports = run.plan.take_last_reports();
+        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size: feed.given(), reports }))))
+    }
 }
 
 /// An upload that the metadata leader has created or resumed.
 struct OpenedUpload<'a> {
-    file: FileId,
+    blob: BlobNumber,
     nonce: UploadNonce,
     first_group: Option<GroupPlacement>,
     resume_state: ResumeState,
@@ -179,45 +188,45 @@ impl<'a> OpenedUpload<'a> {
     /// bytes, `first` the checksum of the first chunk.
     async fn new(
         client: &ClientContext,
-        request: &'a UploadRequest<'a>,
+        request: &'a StageRequest<'a>,
         (said, first): (Option<u64>, Option<Digest>),
         size_hint: Option<u64>,
     ) -> Result<OpenedUpload<'a>, ClientError> {
         // A file of one chunk has nothing to resume.
         let large = said.filter(|size| *size > u64::from(request.chunk_size.bytes()));
         if let Some(size) = large.filter(|_| request.resume != Resume::Never)
-            && let Some(opened) = OpenedUpload::resume(client, request, (size, first)).await?
+            && let Some(source_time) = request.source_time
+            && let Some(opened) = OpenedUpload::resume(client, request, (size, first), source_time).await?
         {
             return Ok(opened);
         }
         // This must be a new nonce, because `resume` may have taken over an upload that did not match.
         let nonce = UploadNonce(client.world.entropy.wide_number());
-        let create = CreateFile {
+        let create = CreateBlob {
             nonce,
-            name: request.name.clone(),
+            target: request.target.clone(),
             chunk_size: request.chunk_size,
             replication: request.replication,
             size_hint,
-            attributes: request.attributes,
-            replace: request.replace,
+            source_time: request.source_time,
         };
-        let created: CreatedFile = client.leader.ask(&create, Subject::Upload(&request.name)).await?;
-        let CreatedFile { file, first_group, .. } = created;
-        Ok(OpenedUpload { file, nonce, first_group, resume_state: ResumeState::default(), interrupted: None })
+        let created: CreatedBlob = client.leader.ask(&create, Subject::Upload(&request.target)).await?;
+        let CreatedBlob { blob, first_group, .. } = created;
+        Ok(OpenedUpload { blob, nonce, first_group, resume_state: ResumeState::default(), interrupted: None })
     }
 
     /// Resumes an interrupted upload of the same source. Returns `None` if there is none.
     async fn resume(
         client: &ClientContext,
-        request: &'a UploadRequest<'a>,
+        request: &'a StageRequest<'a>,
         (size, first): (u64, Option<Digest>),
+        source_time: FileTime,
     ) -> Result<Option<OpenedUpload<'a>>, ClientError> {
         let nonce = UploadNonce(client.world.entropy.wide_number());
-        let (chunk_size, attributes) = (request.chunk_size, request.attributes);
-        let (name, replication, replace) = (request.name.clone(), request.replication, request.replace);
+        let (target, chunk_size, replication) = (request.target.clone(), request.chunk_size, request.replication);
         let compared = request.resume == Resume::AnyTime;
-        let resume = ResumeUpload { nonce, name, size, attributes, compared, chunk_size, replication, replace };
-        let resumed = match client.leader.ask(&resume, Subject::Upload(&request.name)).await? {
+        let resume = ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication };
+        let resumed = match client.leader.ask(&resume, Subject::Upload(&request.target)).await? {
             FoundUpload::Resumed(resumed) => resumed,
             FoundUpload::Other(difference) => {
                 request.progress.restarted(difference);
@@ -225,8 +234,8 @@ impl<'a> OpenedUpload<'a> {
             }
             FoundUpload::Nothing => return Ok(None),
         };
-        let file = resumed.file;
-        let interrupted = InterruptedUpload { name: &request.name, nonce, file, size, chunk_size };
+        let blob = resumed.blob;
+        let interrupted = InterruptedUpload { target: &request.target, nonce, blob, size, chunk_size };
         let resume_state = ResumeState::collect(client, &interrupted, &resumed).await?;
         // The first chunk has already been read. If it differs from the stored one, the source has changed.
         if !compared && !resume_state.may_start_with(first) {
@@ -235,7 +244,7 @@ impl<'a> OpenedUpload<'a> {
         }
         let (chunks, bytes) = resume_state.chunks_and_bytes();
         request.progress.resumed(&AlreadyStored { chunks, chunks_total: chunk_size.chunk_count(size), bytes });
-        Ok(Some(OpenedUpload { file, nonce, first_group: None, resume_state, interrupted: Some(interrupted) }))
+        Ok(Some(OpenedUpload { blob, nonce, first_group: None, resume_state, interrupted: Some(interrupted) }))
     }
 }
 
@@ -248,7 +257,7 @@ struct RunningUpload<'a> {
     plan: UploadPlan,
     /// The clock of the plan.
     stopwatch: Stopwatch,
-    name: &'a FileName,
+    target: &'a UploadTarget,
     progress: &'a dyn Progress,
     /// Chunks that have been read from the source but are not durable yet.
     chunks: BTreeMap<ChunkIndex, Arc<Chunk>>,
@@ -261,14 +270,14 @@ impl<'a> RunningUpload<'a> {
     fn new(
         client: &'a ClientContext,
         plan: UploadPlan,
-        name: &'a FileName,
+        target: &'a UploadTarget,
         progress: &'a dyn Progress,
     ) -> RunningUpload<'a> {
         RunningUpload {
             client,
             plan,
             stopwatch: client.world.scope.stopwatch(),
-            name,
+            target,
             progress,
             chunks: BTreeMap::new(),
             placing: None,
@@ -325,13 +334,13 @@ impl<'a> RunningUpload<'a> {
 
     /// Starts all requests and transfers that can start now. Returns when to call this function again.
     fn perform(&mut self) -> Option<Instant> {
-        let (client, name) = (self.client, self.name);
+        let (client, target) = (self.client, self.target);
         loop {
             let now = self.stopwatch.now();
             match self.plan.next_step(now, &client.peer_health.failed()) {
                 UploadStep::Wait(until) => return until,
                 UploadStep::Place(request) => {
-                    let asking = async move { client.leader.ask(&request, Subject::Upload(name)).await };
+                    let asking = async move { client.leader.ask(&request, Subject::Upload(target)).await };
                     self.placing = Some(Box::pin(asking));
                 }
                 UploadStep::Write(send) => {

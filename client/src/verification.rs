@@ -12,8 +12,9 @@ mod report;
 pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
 
 use crate::client::Client;
+use crate::download::FileSnapshot;
 use crate::error::ClientError;
-use dfs_core::id::{FileId, GroupIndex};
+use dfs_core::id::{BlobNumber, GroupIndex};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
@@ -28,10 +29,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Maximum number of groups of the same content that are checked at once. A group is up to 16 consecutive chunks.
+/// Maximum number of groups of the same blob that are checked at once. A group is up to 16 consecutive chunks.
 const GROUPS_AT_ONCE: usize = 8;
-/// Maximum number of contents that a run remembers, so that it checks content of several files only once.
-const CONTENTS_KNOWN_MAX: usize = 1 << 20;
+/// Maximum number of blobs that a run remembers, so that it checks a blob of several files only once.
+const BLOBS_KNOWN_MAX: usize = 1 << 20;
 
 impl Client {
     /// Checks every copy of every chunk of a file. `results` gets the results while the check runs.
@@ -64,10 +65,10 @@ impl Client {
     }
 }
 
-/// Bytes that were uploaded together. Copies and files with appended bytes use the content of other files.
+/// Bytes that were uploaded together. Copies and files with appended bytes use the blobs of other files.
 #[derive(Clone, Copy, Debug)]
-struct Content {
-    id: FileId,
+struct UsedBlob {
+    id: BlobNumber,
     size: u64,
     chunk_size: ChunkSize,
 }
@@ -77,20 +78,20 @@ struct Run<'a> {
     client: &'a Client,
     results: &'a Verification,
     nodes: CheckingNodes,
-    /// What was found for each content. Another file with the same content waits for the result of the first one.
-    contents: Mutex<BTreeMap<FileId, Arc<OnceCell<CopyProblems>>>>,
-    /// The result for intact content, which takes no further memory.
+    /// What was found for each blob. Another file with the same blob waits for the result of the first one.
+    blobs: Mutex<BTreeMap<BlobNumber, Arc<OnceCell<CopyProblems>>>>,
+    /// The result for intact blobs, which takes no further memory.
     intact: Arc<OnceCell<CopyProblems>>,
 }
 
 impl<'a> Run<'a> {
     fn new(client: &'a Client, results: &'a Verification) -> Run<'a> {
         let intact = Arc::new(OnceCell::new_with(Some(CopyProblems::default())));
-        Run { client, results, nodes: CheckingNodes::default(), contents: Mutex::default(), intact }
+        Run { client, results, nodes: CheckingNodes::default(), blobs: Mutex::default(), intact }
     }
 
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
-        match self.check_contents(file).await {
+        match self.check_revision(file).await {
             Ok(problems) => self.results.add_file(file, problems),
             // The file was deleted after it was listed, and cannot be restored any more.
             Err(ClientError::NotFound { .. }) => self.results.add_gone(),
@@ -99,59 +100,61 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn check_contents(&self, file: &FileInfo) -> Result<CopyProblems, ClientError> {
-        let mut contents = BTreeMap::new();
-        if file.extents == 0 {
-            let content = Content { id: file.file, size: file.size, chunk_size: file.chunk_size };
-            contents.insert(file.file, content);
-        } else {
-            for Extent { content: id, content_size: size, chunk_size, .. } in
-                self.client.tree().extents(file.file).await?.extents
-            {
-                contents.insert(id, Content { id, size, chunk_size });
+    async fn check_revision(&self, file: &FileInfo) -> Result<CopyProblems, ClientError> {
+        let (client, snapshot) = (&self.client.context, FileSnapshot::new(file.clone()));
+        let mut extents = snapshot.extents(client).await?;
+        loop {
+            match self.check_blobs(file, &extents).await {
+                Err(ClientError::NotFound { .. }) => extents = snapshot.extents_after(client, &extents).await?,
+                checked => return checked,
             }
         }
+    }
+
+    async fn check_blobs(&self, file: &FileInfo, extents: &[Extent]) -> Result<CopyProblems, ClientError> {
+        let used = |&Extent { blob: id, blob_size: size, chunk_size, .. }| (id, UsedBlob { id, size, chunk_size });
+        let blobs: BTreeMap<BlobNumber, UsedBlob> = extents.iter().map(used).collect();
         let mut found = CopyProblems::default();
-        for content in contents.into_values() {
-            let cell = self.known(content.id);
+        for blob in blobs.into_values() {
+            let cell = self.known(blob.id);
             let mut is_known = true;
             let check = || {
                 is_known = false;
-                self.check_content(file, content)
+                self.check_blob(file, blob)
             };
             let checked = *cell.get_or_try_init(check).await?;
             if is_known {
-                self.results.add_known(content.size);
+                self.results.add_known(blob.size);
             } else if checked == CopyProblems::default() {
-                self.contents.lock().insert(content.id, Arc::clone(&self.intact));
+                self.blobs.lock().insert(blob.id, Arc::clone(&self.intact));
             }
             found.add(&checked);
         }
         Ok(found)
     }
 
-    /// Returns the result for some content, which may not be there yet.
-    fn known(&self, content: FileId) -> Arc<OnceCell<CopyProblems>> {
-        let mut contents = self.contents.lock();
-        let cell = Arc::clone(contents.entry(content).or_default());
-        if contents.len() > CONTENTS_KNOWN_MAX {
-            contents.pop_first();
+    /// Returns the result for a blob, which may not be there yet.
+    fn known(&self, blob: BlobNumber) -> Arc<OnceCell<CopyProblems>> {
+        let mut blobs = self.blobs.lock();
+        let cell = Arc::clone(blobs.entry(blob).or_default());
+        if blobs.len() > BLOBS_KNOWN_MAX {
+            blobs.pop_first();
         }
         cell
     }
 
-    /// Checks all copies of some content, which `file` uses.
-    async fn check_content(&self, file: &FileInfo, content: Content) -> Result<CopyProblems, ClientError> {
-        let groups = content.chunk_size.chunk_count(content.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+    /// Checks all copies of a blob, which `file` uses.
+    async fn check_blob(&self, file: &FileInfo, blob: UsedBlob) -> Result<CopyProblems, ClientError> {
+        let groups = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let (mut found, mut checks, mut next) = (CopyProblems::default(), FuturesUnordered::new(), 0);
         while u64::from(next) < groups {
-            let page = Arc::new(self.client.tree().locate_page(file.file, content.id, GroupIndex(next)).await?);
+            let page = Arc::new(self.client.tree().locate_page(file.inode, blob.id, GroupIndex(next)).await?);
             if page.groups.is_empty() {
                 return Err(ClientError::InvalidReply("a page of locations has no groups"));
             }
             for place in 0..page.groups.len() {
                 let page = Arc::clone(&page);
-                checks.push(async move { self.check_group(file, content, &page, &page.groups[place]).await });
+                checks.push(async move { self.check_group(file, blob, &page, &page.groups[place]).await });
                 if checks.len() >= GROUPS_AT_ONCE
                     && let Some(group) = checks.next().await
                 {
@@ -169,16 +172,16 @@ impl<'a> Run<'a> {
     async fn check_group(
         &self,
         file: &FileInfo,
-        content: Content,
+        blob: UsedBlob,
         page: &GroupPage,
         group: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
-        let holders = group.holders.iter().map(|holder| self.check_holder(content, page, group, holder));
+        let holders = group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder));
         let holders = join_all(holders).await;
         let mut states = holders.iter().flat_map(|holder| &holder.states);
         if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
             // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
-            let page = self.client.tree().locate_page(file.file, content.id, group.group).await?;
+            let page = self.client.tree().locate_page(file.inode, blob.id, group.group).await?;
             // A copy has moved if the chunk now has enough others.
             let now = page.groups.first().map_or(&[][..], |group| &group.holders);
             let has_moved = |node, slot| {
@@ -194,11 +197,11 @@ impl<'a> Run<'a> {
             if holders.iter().all(is_fine)
                 && let Some(group) = page.groups.first()
             {
-                return Box::pin(self.check_group(file, content, &page, group)).await;
+                return Box::pin(self.check_group(file, blob, &page, group)).await;
             }
         }
-        let length = |slot| content.chunk_size.chunk_length(content.size, u64::from(group.group.chunk(slot).0));
-        // The contents of a file with several extents can have other numbers of copies.
+        let length = |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
+        // The blobs of a file with several extents can have other numbers of copies.
         let replication = if file.extents <= 1 { file.replication } else { 0 };
         let checked = CheckedGroup::new(group, replication, &holders, length);
         self.results.add_group(&checked);
@@ -208,7 +211,7 @@ impl<'a> Run<'a> {
     /// Asks one storage node to check its copies of a group's chunks.
     async fn check_holder(
         &self,
-        content: Content,
+        blob: UsedBlob,
         page: &GroupPage,
         group: &GroupLocations,
         holder: &GroupHolder,
@@ -218,7 +221,7 @@ impl<'a> Run<'a> {
         let held =
             holder.worth_trying().slots().filter_map(|slot| Some((slot, group.chunks.get(slot as usize)?.epoch)));
         let held: Vec<_> = held.collect();
-        let chunk_bytes = content.chunk_size.bytes();
+        let chunk_bytes = blob.chunk_size.bytes();
         for held in held.chunks((COPY_CHECK_BYTES_MAX / chunk_bytes).max(1) as usize) {
             let copies =
                 held.iter().map(|(slot, epoch)| RecordedCopy { index: group.group.chunk(*slot), epoch: *epoch });

@@ -8,7 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, Incarnation, NodeId};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, Incarnation, NodeId};
 use dfs_core::limit::{REPAIR_BACKLOG_MAX, REPAIR_PAGE_MAX};
 use dfs_core::repair::{
     ChunkFacts, ClusterView, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog,
@@ -44,18 +44,18 @@ fn nodes() -> KnownNodes {
 }
 
 /// Returns a full group with a copy of each chunk on the dead node, and two on others.
-fn group(file: u64) -> GroupFacts {
+fn group(blob: u64) -> GroupFacts {
     let on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
-    let other = 2 + file % (NODES - 2);
+    let other = 2 + blob % (NODES - 2);
     let chunk = |index| ChunkFacts {
-        chunk: ChunkId { blob: BlobId { file: FileId(file), random: 1 }, index: ChunkIndex(index) },
+        chunk: ChunkId { blob: BlobId { number: BlobNumber(blob), random: 1 }, index: ChunkIndex(index) },
         epoch: Epoch(1),
         checksum: Digest::of(&[]),
         length: 4 << 20,
         copies: vec![on(DEAD), on(other), on(other + 1)],
     };
     let chunks = (0..CHUNKS_PER_GROUP).map(chunk).collect();
-    GroupFacts { file: FileId(file), group: GroupIndex(0), replication: 3, purpose: FileStatus::Visible, chunks }
+    GroupFacts { blob: BlobNumber(blob), group: GroupIndex(0), replication: 3, purpose: FileStatus::Visible, chunks }
 }
 
 /// Runs a step many times, each time with a new input. Prints the median and the longest time.
@@ -76,13 +76,13 @@ fn measure<T>(step: &str, mut input: impl FnMut() -> T, mut run: impl FnMut(&mut
 fn main() {
     let nodes = nodes();
     let page = u64::try_from(2 * REPAIR_PAGE_MAX).unwrap_or(u64::MAX);
-    let groups: Vec<(GroupFacts, Duration)> = (1..=page).map(|file| (group(file), Duration::ZERO)).collect();
+    let groups: Vec<(GroupFacts, Duration)> = (1..=page).map(|blob| (group(blob), Duration::ZERO)).collect();
     let view = ClusterView { nodes: &nodes, listened: true, now: NOW, time: ClusterTime(3_600_000) };
     let mut busy = OrderLeases::default();
     let orders = plan(&groups, &view, &mut busy).orders.len();
     let mut full = RepairBacklog::default();
-    for file in 1..=u64::try_from(REPAIR_BACKLOG_MAX).unwrap_or(u64::MAX) {
-        let group = group(file);
+    for blob in 1..=u64::try_from(REPAIR_BACKLOG_MAX).unwrap_or(u64::MAX) {
+        let group = group(blob);
         full.note(&group, assess(&group, &nodes), NOW);
     }
 

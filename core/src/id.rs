@@ -1,4 +1,4 @@
-//! Identifiers of clusters, nodes, stores, files, chunks, uploads and requests.
+//! Identifiers of clusters, nodes, stores, inodes, blobs, chunks, uploads and requests.
 //!
 //! Each identifier is a small copyable value. It has one text form for logs, the command line and directory names. No
 //! identifier is a hash of a name.
@@ -162,19 +162,27 @@ decimal_id!(
     NodeId(u64), "node id"
 );
 decimal_id!(
-    /// Identifies one version of a file. The number comes from a replicated counter and is never reused.
-    FileId(u64), "file id"
+    /// Identifies a blob: the bytes of one upload. The number comes from a replicated counter and is never reused.
+    BlobNumber(u64), "blob number"
 );
 decimal_id!(
-    /// Identifies a directory. The root directory has the id [`DirectoryId::ROOT`].
-    DirectoryId(u64), "directory id"
+    /// Identifies a file or directory for its whole life, whatever its names. An id is never reused, also not after a recovery.
+    InodeId(u64), "inode number"
 );
 decimal_id!(
-    /// The position of a chunk in its file, counted from zero.
+    /// Identifies a change of the bytes of a file. The number comes from one counter for all files, which a recovery raises.
+    CommitNumber(u64), "commit number"
+);
+decimal_id!(
+    /// Identifies what a user did with several requests, such as the removal of a tree. A random number.
+    OperationId(u64), "operation id"
+);
+decimal_id!(
+    /// The position of a chunk in its blob, counted from zero.
     ChunkIndex(u32), "chunk index"
 );
 decimal_id!(
-    /// The position of a group of up to 16 chunks in its file, counted from zero.
+    /// The position of a group of up to 16 chunks in its blob, counted from zero.
     GroupIndex(u32), "group index"
 );
 decimal_id!(
@@ -187,9 +195,9 @@ decimal_id!(
     Incarnation(u64), "incarnation"
 );
 
-impl DirectoryId {
+impl InodeId {
     /// The id of the root directory.
-    pub const ROOT: DirectoryId = DirectoryId(0);
+    pub const ROOT: InodeId = InodeId(1);
 }
 
 impl Epoch {
@@ -218,38 +226,63 @@ impl ChunkIndex {
 }
 
 impl GroupIndex {
-    /// Returns the position in the file of the chunk at position `slot` of this group.
+    /// Returns the position in the blob of the chunk at position `slot` of this group.
     #[must_use]
     pub fn chunk(self, slot: u32) -> ChunkIndex {
         ChunkIndex(self.0 * crate::limit::CHUNKS_PER_GROUP + slot)
     }
 }
 
-/// Identifies the content of a file version on storage nodes.
+/// The bytes of a file at one moment. Equal revisions have equal bytes in every history. Displayed as `inode@commit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Revision {
+    /// The file.
+    pub inode: InodeId,
+    /// The last change of its bytes.
+    pub commit: CommitNumber,
+}
+
+impl fmt::Display for Revision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{}@{}", self.inode, self.commit))
+    }
+}
+
+impl FromStr for Revision {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        let read =
+            |(inode, commit): (&str, &str)| Some(Revision { inode: inode.parse().ok()?, commit: commit.parse().ok()? });
+        let invalid = || InvalidId { kind: "revision", text: text.to_owned(), expected: "two numbers, such as 17@230" };
+        text.split_once('@').and_then(read).ok_or_else(invalid)
+    }
+}
+
+/// Identifies a blob on storage nodes.
 ///
-/// Nobody can guess the random part, so nobody can store chunks for a file version that does not exist yet. If metadata
-/// that was restored from a backup uses a file id again, the random parts differ, and chunks of the two versions are
-/// never mixed.
+/// Nobody can guess the random part, so nobody can store chunks for a blob that does not exist yet. If an old copy of the
+/// metadata uses a number again, the random parts differ, and chunks of the two blobs are never mixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId {
-    /// The file version that the content was uploaded for.
-    pub file: FileId,
+    /// The number of the blob in the metadata.
+    pub number: BlobNumber,
     /// A random number that the metadata leader has chosen.
     pub random: u64,
 }
 
-/// Identifies a chunk by the content that it belongs to, and its position. Displayed as `file:index`.
+/// Identifies a chunk by its blob, and its position. Displayed as `blob:index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChunkId {
-    /// The content that the chunk is a part of.
+    /// The blob that the chunk is a part of.
     pub blob: BlobId,
-    /// The position of the chunk in the file, from zero.
+    /// The position of the chunk in the blob, from zero.
     pub index: ChunkIndex,
 }
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.blob.file, self.index)
+        write!(f, "{}:{}", self.blob.number, self.index)
     }
 }
 
@@ -378,7 +411,7 @@ mod tests {
         let index = ChunkIndex(35);
         assert_eq!((index.group(), index.slot()), (GroupIndex(2), 3));
         assert_eq!(GroupIndex(2).chunk(3), index);
-        let blob = BlobId { file: FileId(7), random: 1 };
+        let blob = BlobId { number: BlobNumber(7), random: 1 };
         assert_eq!(ChunkId { blob, index }.to_string(), "7:35");
     }
 }

@@ -57,10 +57,7 @@ pub const REPORT_GROUPS_MAX: usize = 8;
 pub const SMALL_FILE_BYTES_MAX: u32 = 1024 * 1024;
 /// Time that a client has to send and store a small file, in milliseconds.
 pub const SMALL_FILE_MS: u64 = 5 * 60 * 1000;
-/// Time after the end of [`SMALL_FILE_MS`] for which a stored small file certainly has a record, in milliseconds. After that,
-/// a missing record does not prove that the file was never stored.
-pub const SMALL_FILE_KNOWN_MS: u64 = 4 * 60 * 1000;
-/// Number of file ids that a metadata leader reserves at a time, for small files.
+/// Number of blob numbers that a metadata leader reserves at a time, for small files.
 pub const RESERVED_IDS: u64 = 1 << 20;
 /// Time for which reserved ids can be used, in milliseconds.
 pub const RESERVED_IDS_MS: u64 = 30 * 60 * 1000;
@@ -104,7 +101,19 @@ pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 /// Time without progress after which an upload expires if storage nodes have little free space, in milliseconds. A slow
 /// upload reports its progress seldom.
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
-/// Maximum number of deleted or replaced file versions that one Raft entry removes from the state.
+/// Time for which readers keep the bytes that edits and merges have displaced, in milliseconds.
+pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
+/// Time after its removal for which a purged file stays, in milliseconds. A mount may not yet know that it was removed.
+pub const PURGE_DELAY_MS: u64 = 60 * 1000;
+/// Maximum number of names of one file. The same as in ext4.
+pub const LINKS_MAX: u32 = 65_000;
+/// Number of inode ids that a client reserves at a time.
+pub const RESERVED_INODES: u64 = 1024;
+/// Maximum number of reservations of inode ids that are not used up. If there are more, the oldest one ends.
+pub const INODE_RESERVATIONS_MAX: u64 = 65_536;
+/// How far the clock of a client may be ahead of the leader's, in milliseconds. A later time is replaced by the leader's.
+pub const CLIENT_CLOCK_AHEAD_MAX_MS: u64 = 5 * 60 * 1000;
+/// Maximum number of items of the trash that one Raft entry removes from the state, or purges.
 pub const FREED_VERSIONS_PER_ENTRY_MAX: usize = 256;
 /// Maximum number of chunk groups that one Raft entry deletes.
 pub const FREED_GROUPS_PER_ENTRY_MAX: u32 = 512;
@@ -202,7 +211,8 @@ pub const REQUEST_KEPT_MS: u64 = 15 * 60 * 1000;
 /// leader writes a log entry that advances it.
 pub const STATE_TIME_BEHIND_MAX_MS: u64 = 5 * 60 * 1000;
 /// Time for which a client reuses a cluster time that it received from the leader, instead of requesting it again.
-pub const CLUSTER_TIME_KEPT_MS: u64 = 60 * 1000;
+/// It is short, because a busy cluster keeps the results of requests for less than a minute.
+pub const CLUSTER_TIME_KEPT_MS: u64 = 5 * 1000;
 
 /// Maximum number of slow nodes that a storage node reports with one heartbeat.
 pub const SLOW_PEERS_REPORTED_MAX: usize = 8;
@@ -244,7 +254,7 @@ pub const TRANSFERS_AT_ONCE_MIN: usize = 2;
 /// Maximum number of requests to copy or restore files, or to remove directories, that a client sends at once.
 pub const CHANGES_IN_FLIGHT_MAX: usize = 16;
 /// Maximum number of files that one request deletes.
-pub const DELETED_FILES_MAX: usize = 256;
+pub const DELETED_FILES_MAX: usize = 240;
 /// Maximum number of files whose copies a client lets storage nodes check at once.
 pub const FILES_VERIFIED_AT_ONCE: usize = 32;
 /// Maximum number of files that a client downloads at once.
@@ -337,9 +347,10 @@ const _: () = {
     assert!(CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT && CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX);
     assert!(CHUNKS_PER_GROUP <= 16, "masks are sixteen bits wide");
     // A repeated request finds the record of the file that the first one has stored, even if it was deleted at once.
-    assert!(STATE_TIME_BEHIND_MAX_MS + SMALL_FILE_MS + SMALL_FILE_KNOWN_MS < DELETE_GRACE_MIN_MS);
+    assert!(PURGE_DELAY_MS < DISPLACED_KEPT_MS && DISPLACED_KEPT_MS <= DELETE_GRACE_MIN_MS);
     assert!(COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS, "a commit outlasts a lost repair order");
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
+    assert!(DELETED_FILES_MAX * (NAME_BYTES_MAX + 32) < COMMAND_BYTES_MAX, "an entry full of names fits the log");
     assert!(COMPONENT_BYTES_MAX <= NAME_BYTES_MAX);
     assert!(NAME_BYTES_MAX <= u16::MAX as usize, "a directory keeps the length of the longest name below it");
     assert!(COMMAND_BYTES_MAX <= RAFT_APPEND_BYTES_MAX, "an entry fits an append");

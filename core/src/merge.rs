@@ -2,7 +2,7 @@
 //!
 //! Edits in place only add extents. So a version fills up, and keeps bytes stored that were overwritten.
 
-use crate::id::FileId;
+use crate::id::BlobNumber;
 use crate::limit::EXTENTS_MAX;
 use crate::range::FileSpan;
 use crate::wire::metadata::{EditedRange, Extent, FileInfo};
@@ -70,9 +70,9 @@ fn remnants(map: &RangeMap<u64, Origin>, extents: &[Extent]) -> Vec<Range<u64>> 
             Origin::Upload | Origin::Hole => None,
         })
     };
-    let mut used = BTreeMap::<FileId, u64>::new();
-    kept().for_each(|(range, extent)| *used.entry(extent.content).or_default() += range.end - range.start);
-    kept().filter(|(_, extent)| used[&extent.content] < extent.content_size / 3 * 2).map(|(range, _)| range).collect()
+    let mut used = BTreeMap::<BlobNumber, u64>::new();
+    kept().for_each(|(range, extent)| *used.entry(extent.blob).or_default() += range.end - range.start);
+    kept().filter(|(_, extent)| used[&extent.blob] < extent.blob_size / 3 * 2).map(|(range, _)| range).collect()
 }
 
 /// Returns ranges to upload, so that at most `extents_max` extents remain. The smallest pieces are joined first. So appends
@@ -108,8 +108,8 @@ mod tests {
     fn extent(FileSpan { offset, length }: FileSpan) -> Extent {
         Extent {
             offset,
-            content: FileId(offset),
-            content_size: length,
+            blob: BlobNumber(offset),
+            blob_size: length,
             chunk_size: ChunkSize::default(),
             from: 0,
             length,

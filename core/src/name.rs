@@ -2,6 +2,7 @@
 //!
 //! Names are checked when they are created or decoded, so a [`FileName`] is always valid.
 
+use crate::id::InodeId;
 use crate::limit::{COMPONENT_BYTES_MAX, NAME_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -63,6 +64,12 @@ impl FileName {
             }
         }
         Ok(FileName(text))
+    }
+
+    /// Returns what is shown for an inode that has never had a name, such as `#17`.
+    #[must_use]
+    pub fn of_nameless(inode: InodeId) -> FileName {
+        FileName(format!("#{inode}"))
     }
 
     /// Returns the whole name as text.

@@ -13,6 +13,22 @@ use crate::unit::count;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// How the chunks of a blob are protected against the loss of storage nodes. Once released, variants can only be added at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Redundancy {
+    /// Each chunk is stored on this many nodes.
+    Copies(u8),
+}
+
+impl Redundancy {
+    /// Returns the number of whole copies of each chunk.
+    #[must_use]
+    pub fn copies(self) -> u8 {
+        let Redundancy::Copies(copies) = self;
+        copies
+    }
+}
+
 /// With fewer registered zones or racks than this, an acknowledgement may stay within one.
 const SPANNED_FROM: usize = 3;
 

@@ -157,7 +157,7 @@ pub enum Refusal {
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
     /// The upload cannot be committed, because another version of the file was committed after the upload was opened.
-    #[error("another upload has replaced this file")]
+    #[error("another client has changed or replaced this file")]
     Replaced,
     /// The move would make the name of a file in the moved directory too long.
     #[error("a name below the directory would exceed {NAME_BYTES_MAX} bytes")]
@@ -242,6 +242,27 @@ pub enum Refusal {
     /// The storage node has registered with another data directory before.
     #[error("the node had another disk before; if this one replaces it, start the node once with --join")]
     OtherStore,
+    /// The directory in which the path of a request starts was removed, or never existed.
+    #[error("the directory no longer exists")]
+    DirectoryGone,
+    /// The id for a new inode is not reserved for the caller, or was used before.
+    #[error("the inode number is not reserved for this client, or was used before")]
+    InodeNotReserved,
+    /// The fields of a commit contradict each other.
+    #[error("the parts of the commit do not fit together")]
+    InconsistentCommit,
+    /// Only the bytes of a regular file can be changed.
+    #[error("this is not a regular file")]
+    NotRegularFile,
+    /// A directory has only one name.
+    #[error("a directory cannot have a second name")]
+    LinkToDirectory,
+    /// The new name of a directory is below that directory.
+    #[error("a directory cannot be moved into itself")]
+    MoveIntoItself,
+    /// The file has [`LINKS_MAX`](crate::limit::LINKS_MAX) names.
+    #[error("the file has too many names")]
+    TooManyLinks,
 }
 
 impl Refusal {

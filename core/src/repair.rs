@@ -41,7 +41,7 @@ pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
 
 use crate::checksum::Digest;
-use crate::id::{ChunkId, Epoch, FileId, GroupIndex, Incarnation, NodeId};
+use crate::id::{BlobNumber, ChunkId, Epoch, GroupIndex, Incarnation, NodeId};
 use crate::location::Domains;
 use crate::time::ClusterTime;
 use crate::wire::metadata::{Health, NodeMode};
@@ -51,7 +51,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Identifies a group of up to 16 chunks by file version and position in the file.
-pub type GroupId = (FileId, GroupIndex);
+pub type GroupId = (BlobNumber, GroupIndex);
 
 /// All registered storage nodes, each with what the leader knows about it.
 pub type KnownNodes = BTreeMap<NodeId, NodeFacts>;
@@ -103,9 +103,9 @@ impl NodeFacts {
 /// What the repair planner knows about a group of chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupFacts {
-    /// The file version that contains the group.
-    pub file: FileId,
-    /// The position of the group in its file, from zero.
+    /// The blob that contains the group.
+    pub blob: BlobNumber,
+    /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
     /// The number of copies that each chunk of the group should have.
     pub replication: u8,

@@ -79,7 +79,7 @@ pub fn group_progress(
 mod tests {
     use super::*;
     use crate::checksum::Digest;
-    use crate::id::{BlobId, Epoch, FileId, GroupIndex};
+    use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex};
     use crate::location::Domains;
     use crate::quorum::WriteQuorum;
     use crate::wire::NodeAddress;
@@ -95,7 +95,7 @@ mod tests {
         let address = |node| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7000).into() };
         let nodes = (1..=3).map(address).collect();
         let placement = GroupPlacement {
-            blob: BlobId { file: FileId(1), random: 2 },
+            blob: BlobId { number: BlobNumber(1), random: 2 },
             group: GroupIndex(group),
             epoch: Epoch(4),
             chunk_size: chunk_size(),

@@ -191,10 +191,10 @@ impl fmt::Debug for StoreKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{ChunkIndex, FileId};
+    use crate::id::{BlobNumber, ChunkIndex};
 
     const NOW: ClusterTime = ClusterTime(1000);
-    const BLOB: BlobId = BlobId { file: FileId(1), random: 2 };
+    const BLOB: BlobId = BlobId { number: BlobNumber(1), random: 2 };
     const READ: Permission<'_> = Permission::Read { client: "a", blob: BLOB };
 
     fn key(node: u64, store: u128) -> StoreKey {

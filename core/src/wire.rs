@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// The protocol versions that this build supports, from the oldest to the newest.
-pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 8..=8;
+pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 9..=9;
 
 /// A group of related requests. Each request on the network contains the number of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

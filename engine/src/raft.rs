@@ -206,7 +206,7 @@ impl RaftEngine {
         let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
         let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
         let local = LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
-        Ok(RaftHandle::new(local, seeds))
+        Ok(RaftHandle::new(local, seeds, world.wall_clock.clone()))
     }
 }
 

@@ -93,11 +93,14 @@ impl ReportOutbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId};
+    use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
 
     fn report(index: usize) -> Report {
         let index = ChunkIndex(u32::try_from(index).unwrap());
-        Report::Damaged { chunk: ChunkId { blob: BlobId { file: FileId(1), random: 1 }, index }, epoch: Epoch::FIRST }
+        Report::Damaged {
+            chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index },
+            epoch: Epoch::FIRST,
+        }
     }
 
     #[test]

@@ -43,12 +43,15 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     match error.into() {
         ClientError::NotFound { .. } => Errno::NOENT,
         ClientError::NameExists { .. } => Errno::EXIST,
-        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound) => Errno::STALE,
+        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound | Refusal::DirectoryGone) => Errno::STALE,
         ClientError::Name(InvalidName::TooLong | InvalidName::ComponentTooLong)
         | ClientError::Refused(Refusal::NameTooLong) => Errno::NAMETOOLONG,
         ClientError::Name(_) => Errno::ILSEQ,
         ClientError::Refused(Refusal::NameConflict) => Errno::NOTDIR,
         ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::NOTEMPTY,
+        ClientError::Refused(Refusal::MoveIntoItself | Refusal::NotRegularFile) => Errno::INVAL,
+        ClientError::Refused(Refusal::LinkToDirectory) => Errno::PERM,
+        ClientError::Refused(Refusal::TooManyLinks) => Errno::MLINK,
         ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
         ClientError::Refused(Refusal::NotPermitted) => Errno::ACCESS,
         error => {
@@ -60,5 +63,12 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
 
 /// Like [`errno`], for a file that was found before. If it is gone, the kernel looks up its name again.
 pub(crate) fn stale_errno(error: ClientError) -> Errno {
-    if matches!(error, ClientError::NotFound { .. }) { Errno::STALE } else { errno(error) }
+    match error {
+        ClientError::NotFound { .. } => Errno::STALE,
+        // The source has read from the cluster.
+        ClientError::Source(error) => {
+            error.downcast().map_or_else(|error| errno(ClientError::Source(error)), stale_errno)
+        }
+        error => errno(error),
+    }
 }

@@ -3,16 +3,17 @@
 use crate::error::{MountError, errno};
 use crate::inode::Inode;
 use crate::interface::{
-    AttributeRequest, Attributes, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened, SpaceUse,
-    WriteOrigin,
+    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened,
+    SpaceUse, WriteOrigin,
 };
 use crate::limit::CACHE_TIME;
 use crate::volume::{OpenDirectory, OpenFile, Volume};
 use crate::{MountSettings, MountStatus};
 use bytes::Bytes;
 use dfs_client::{Client, World};
+use dfs_core::id::OperationId;
 use dfs_core::range::FileSpan;
-use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileOwner};
+use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType};
 use dfs_transport::world::OwnedTask;
 use rustix::io::Errno;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 
 /// A cluster as a file system. Clones refer to the same one.
 ///
@@ -31,6 +33,7 @@ use tokio::sync::OwnedMutexGuard;
 #[derive(Clone)]
 pub struct FileSystem {
     volume: Arc<Volume>,
+    caller: Caller,
     _trimming: Arc<OwnedTask<()>>,
 }
 
@@ -57,7 +60,13 @@ impl FileSystem {
     pub async fn start(world: &World, client: Client, settings: MountSettings) -> Result<FileSystem, MountError> {
         let volume = Volume::new(world, client, settings).await?;
         let trimming = world.scope.spawn(Arc::clone(&volume).trim()).owned();
-        Ok(FileSystem { volume, _trimming: Arc::new(trimming) })
+        Ok(FileSystem { volume, caller: Caller::default(), _trimming: Arc::new(trimming) })
+    }
+
+    /// Returns the same file system, for the requests of this program.
+    #[must_use]
+    pub fn called_by(&self, caller: Caller) -> FileSystem {
+        FileSystem { caller, ..self.clone() }
     }
 
     /// Sets the caches that must be told about changes. Later calls do nothing.
@@ -91,7 +100,7 @@ impl FileSystem {
 
     /// Finds a name in a directory.
     pub async fn look_up(&self, directory: InodeNumber, name: &str) -> Result<Entry, Errno> {
-        Ok(self.entry(&self.volume.look_up(&self.volume.inode(directory)?, name).await?))
+        Ok(self.entry(&self.volume.look_up(&*self.volume.inode(directory)?, name).await?))
     }
 
     /// Gives back this many entries of an inode.
@@ -99,24 +108,36 @@ impl FileSystem {
         self.volume.inodes.lock().forget(inode, entries);
     }
 
-    /// Returns the attributes of an inode. The kernel may use them for [`CACHE_TIME`].
+    /// Returns the attributes of an inode.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
         Ok(self.volume.attributes(&*self.updated(inode).await?))
     }
 
     /// Changes attributes or the size, and returns the new attributes.
     pub async fn set_attributes(&self, inode: InodeNumber, request: AttributeRequest) -> Result<Attributes, Errno> {
-        let AttributeRequest { mode, user, group, size, modified, handle } = request;
+        let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
         let (volume, inode) = (&self.volume, self.volume.inode(inode)?);
         let file = handle.filter(|_| size.is_some()).map(|handle| volume.files.get(handle)).transpose()?;
-        let old = volume.attributes(&inode).owner;
+        let (old, now) = (volume.attributes(&inode).owner, volume.now());
         let owner =
             user.or(group).map(|_| FileOwner { user: user.unwrap_or(old.user), group: group.unwrap_or(old.group) });
-        let modified = modified.map(|time| match time {
-            NewTime::At(time) => time,
-            NewTime::Now => volume.now(),
+        let [modified, accessed] = [modified, accessed].map(|time| match time? {
+            NewTime::At(time) => Some(time),
+            NewTime::Now => Some(now),
         });
-        let change = AttributeChange { modified, mode: mode.map(Into::into), owner };
+        let (has_set_id, is_file) = {
+            let state = inode.state.lock();
+            (state.has_set_id(), !state.is_directory())
+        };
+        let is_unprivileged_change = self.caller.clears_set_id && (has_set_id || size.is_some());
+        let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || owner.is_some());
+        let mode = mode.map(FileMode::from);
+        // Set-ID bits count only with a stored owner.
+        let owner = owner.or(mode.filter(|mode| is_file && *mode != mode.without_set_id()).map(|_| old));
+        let change = AttributeChange { modified, accessed, mode, owner, clears_set_id };
+        if size.is_some() {
+            self.end_operation();
+        }
         volume.set_attributes(&inode, change, size, file.as_deref()).await?;
         Ok(volume.attributes(&inode))
     }
@@ -152,23 +173,32 @@ impl FileSystem {
         mode: u32,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let attributes = self.new_attributes(mode, owner);
-        Ok(self.entry(&self.volume.make_directory(&self.volume.inode(directory)?, name, attributes).await?))
+        let directory = self.volume.inode(directory)?;
+        let inherited = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
+        let attributes = self.begin_creation(&directory, FileType::Regular, mode | inherited, owner);
+        Ok(self.entry(&self.volume.make_directory(&directory, name, attributes).await?))
     }
 
-    /// Creates and stores an empty file. `mode` includes the type, and other types than regular files are refused.
+    /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2). `mode` includes the type.
     pub async fn make_node(
         &self,
         directory: InodeNumber,
         name: &str,
         mode: u32,
+        device: u64,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        if mode & libc::S_IFMT != libc::S_IFREG {
-            return Err(Errno::PERM);
-        }
-        let attributes = self.new_attributes(mode, owner);
-        let file = self.volume.create(&self.volume.inode(directory)?, name, attributes, libc::O_EXCL)?;
+        let file_type = match mode & libc::S_IFMT {
+            0 | libc::S_IFREG => FileType::Regular,
+            libc::S_IFIFO => FileType::Fifo,
+            libc::S_IFSOCK => FileType::Socket,
+            libc::S_IFCHR => FileType::CharacterDevice(device),
+            libc::S_IFBLK => FileType::BlockDevice(device),
+            _ => return Err(Errno::INVAL),
+        };
+        let directory = self.volume.inode(directory)?;
+        let attributes = self.begin_creation(&directory, file_type, mode, owner);
+        let file = self.volume.create(&directory, name, attributes, libc::O_EXCL).await?;
         self.volume.synchronise(&file).await.map(|()| self.entry(&file.inode))
     }
 
@@ -180,10 +210,19 @@ impl FileSystem {
         target: Vec<u8>,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
-        let attributes = FileAttributes { mode: None, is_link: true, ..self.new_attributes(0, owner) };
-        let link = self.volume.create(&self.volume.inode(directory)?, name, attributes, libc::O_EXCL)?;
+        let directory = self.volume.inode(directory)?;
+        let attributes = self.begin_creation(&directory, FileType::Symlink, 0o777, owner);
+        let link = self.volume.create(&directory, name, attributes, libc::O_EXCL).await?;
         self.volume.write(&link, 0, target, false).await?;
         self.volume.synchronise(&link).await.map(|()| self.entry(&link.inode))
+    }
+
+    /// Gives a file another name: link(2). The file is stored first.
+    pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &str) -> Result<Entry, Errno> {
+        let (inode, directory) = (self.volume.inode(inode)?, self.volume.inode(directory)?);
+        let (volume, name) = (Arc::clone(&self.volume), name.to_owned());
+        self.end_operation();
+        Ok(self.entry(&self.run_to_end(async move { volume.link(&inode, &directory, &name).await }).await?))
     }
 
     /// Returns the target of a symbolic link.
@@ -191,13 +230,16 @@ impl FileSystem {
         self.volume.read_link(&*self.volume.inode(inode)?).await
     }
 
-    /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link.
+    /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link. Fails with `ESTALE` if
+    /// the name has another inode than at its lookup.
     pub async fn remove(&self, directory: InodeNumber, name: String, is_directory: bool) -> Result<(), Errno> {
         let (volume, directory) = (Arc::clone(&self.volume), self.volume.inode(directory)?);
-        self.run_to_end(async move { volume.remove(&directory, &name, is_directory).await }).await
+        let operation = self.operation();
+        self.run_to_end(async move { volume.remove(&directory, &name, is_directory, operation).await }).await
     }
 
-    /// Moves a name. Unless `replaces`, fails if the new one exists.
+    /// Moves a name. Unless `replaces`, fails if the new one exists. Fails with `ESTALE` if the old name has another inode than
+    /// at its lookup.
     pub async fn rename(
         &self,
         from: (InodeNumber, String),
@@ -205,7 +247,8 @@ impl FileSystem {
         replaces: bool,
     ) -> Result<(), Errno> {
         let (volume, old, new) = (Arc::clone(&self.volume), self.volume.inode(from.0)?, self.volume.inode(to.0)?);
-        self.run_to_end(async move { volume.rename((&old, &from.1), (&new, &to.1), replaces).await }).await
+        let operation = self.operation();
+        self.run_to_end(async move { volume.rename((&old, &from.1), (&new, &to.1), replaces, operation).await }).await
     }
 
     /// Creates a file, and opens it with these flags of open(2).
@@ -217,7 +260,9 @@ impl FileSystem {
         owner: FileOwner,
         flags: i32,
     ) -> Result<(Entry, Opened), Errno> {
-        let file = self.volume.create(&self.volume.inode(directory)?, name, self.new_attributes(mode, owner), flags)?;
+        let directory = self.volume.inode(directory)?;
+        let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
+        let file = self.volume.create(&directory, name, attributes, flags).await?;
         if flags & libc::O_EXCL != 0 && self.volume.settings.has_lock_files {
             self.volume.synchronise(&file).await?;
         }
@@ -226,7 +271,11 @@ impl FileSystem {
 
     /// Opens a file with these flags of open(2). It has everything that any client has stored in it until now.
     pub async fn open(&self, inode: InodeNumber, flags: i32) -> Result<Opened, Errno> {
-        Ok(self.opened(self.volume.open(&self.volume.inode(inode)?, flags).await?))
+        let file = self.volume.open(&self.volume.inode(inode)?, flags).await?;
+        if flags & libc::O_TRUNC != 0 {
+            self.record_write(&file);
+        }
+        Ok(self.opened(file))
     }
 
     /// Returns the bytes of a range. There are fewer only at the end of the file.
@@ -251,6 +300,7 @@ impl FileSystem {
         let has = |flag| matches!(origin, WriteOrigin::Call(flags) if flags & flag != 0);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
         self.volume.write(&file, offset, bytes, has(libc::O_APPEND)).await?;
+        self.record_write(&file);
         drop(memory);
         // The kernel does this itself for writes through its cache.
         if file.is_direct && origin != WriteOrigin::Mapping {
@@ -265,12 +315,14 @@ impl FileSystem {
 
     /// Makes a file at least `size` bytes long. This reserves no space.
     pub async fn extend(&self, handle: HandleNumber, size: u64) -> Result<(), Errno> {
-        self.volume.extend(&*self.volume.files.get(handle)?, size).await
+        let file = self.volume.files.get(handle)?;
+        self.volume.extend(&file, size).await.map(|()| self.record_write(&file))
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
-        self.volume.punch_hole(&*self.volume.files.get(handle)?, range).await
+        let file = self.volume.files.get(handle)?;
+        self.volume.punch_hole(&file, range).await.map(|()| self.record_write(&file))
     }
 
     /// Makes all changes of a file durable and visible, for fsync(2).
@@ -291,6 +343,7 @@ impl FileSystem {
 
     /// Opens a directory.
     pub fn open_directory(&self, inode: InodeNumber) -> Result<HandleNumber, Errno> {
+        self.volume.operations.lock().handle_listing(self.caller.process, Instant::now());
         Ok(self.volume.open_directory(self.volume.inode(inode)?))
     }
 
@@ -307,7 +360,10 @@ impl FileSystem {
     }
 
     /// Runs a change in a task that goes on after an interruption, so that the mount learns its result.
-    async fn run_to_end(&self, change: impl Future<Output = Result<(), Errno>> + Send + 'static) -> Result<(), Errno> {
+    async fn run_to_end<T: Send + 'static>(
+        &self,
+        change: impl Future<Output = Result<T, Errno>> + Send + 'static,
+    ) -> Result<T, Errno> {
         self.volume.world.scope.spawn(change).await.map_err(errno)?
     }
 
@@ -317,8 +373,31 @@ impl FileSystem {
         Ok(inode)
     }
 
-    fn new_attributes(&self, mode: u32, owner: FileOwner) -> FileAttributes {
-        FileAttributes { modified: self.volume.now(), mode: Some(mode.into()), is_link: false, owner: Some(owner) }
+    /// Returns the operation that the caller's next removal belongs to.
+    fn operation(&self) -> OperationId {
+        let new = || OperationId(self.volume.world.entropy.number());
+        self.volume.operations.lock().join(self.caller.process, Instant::now(), new)
+    }
+
+    fn end_operation(&self) {
+        self.volume.operations.lock().end(self.caller.process);
+    }
+
+    /// Must be called right after a change of the bytes, so that one commit has the bytes and the mode.
+    fn record_write(&self, file: &OpenFile) {
+        self.end_operation();
+        if self.caller.clears_set_id {
+            file.inode.state.lock().clear_set_id();
+        }
+    }
+
+    /// Returns the attributes of a new inode. A set-group-ID directory passes on its group: inode(7).
+    fn begin_creation(&self, directory: &Inode, file_type: FileType, mode: u32, owner: FileOwner) -> FileAttributes {
+        self.end_operation();
+        let parent = self.volume.attributes(directory);
+        let group = if u32::from(parent.mode) & libc::S_ISGID == 0 { owner.group } else { parent.owner.group };
+        let (mode, owner) = (Some(mode.into()), Some(FileOwner { group, ..owner }));
+        FileAttributes { file_type, modified: self.volume.now(), accessed: None, mode, owner }
     }
 
     /// The kernel must not cache the name of a file. So each `open` has a lookup, which is its only request to the cluster.
@@ -326,7 +405,7 @@ impl FileSystem {
         self.volume.inodes.lock().remember(inode);
         let attributes = self.volume.attributes(inode);
         let name_valid = if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
-        Entry { attributes, attributes_valid: CACHE_TIME, name_valid }
+        Entry { attributes, attributes_valid: attributes.valid, name_valid }
     }
 
     fn opened(&self, file: OpenFile) -> Opened {

@@ -4,7 +4,8 @@ use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileOwner;
 use std::time::Duration;
 
-/// The number of a file or directory in one mount. It is valid from the reply that names it until the kernel forgets it.
+/// The id of a file or directory in the cluster, or 1 for the mounted directory. It is valid from the reply that names it until
+/// the kernel forgets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InodeNumber(pub u64);
 
@@ -26,6 +27,23 @@ pub enum FileKind {
     Directory,
     /// A symbolic link.
     Link,
+    /// A named pipe.
+    Fifo,
+    /// The name of a socket.
+    Socket,
+    /// A character device.
+    CharacterDevice,
+    /// A block device.
+    BlockDevice,
+}
+
+/// The program that makes a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Caller {
+    /// The id of its process. Its removals are one operation in the trash, until it creates or writes something.
+    pub process: u32,
+    /// True if a write, a truncation or a change of attributes must clear the set-user-ID and set-group-ID bits.
+    pub clears_set_id: bool,
 }
 
 /// What stat(2) shows of an inode, including the changes that are not stored yet.
@@ -33,6 +51,8 @@ pub enum FileKind {
 pub struct Attributes {
     /// The inode.
     pub number: InodeNumber,
+    /// Rises when a directory is removed. The kernel never uses that inode again, so one that is restored must look like another.
+    pub generation: u64,
     /// Its type.
     pub kind: FileKind,
     /// Its length in bytes.
@@ -41,10 +61,18 @@ pub struct Attributes {
     pub stored_bytes: u64,
     /// The time of its last modification.
     pub modified: FileTime,
-    /// Its permission bits.
+    /// The access time that a program has set, or else the time of the last modification.
+    pub accessed: FileTime,
+    /// The time of its last change of any kind (ctime).
+    pub changed: FileTime,
+    /// The lowest twelve bits of its mode.
     pub mode: u16,
-    /// The number of its names. For a directory, 1 means that the number of subdirectories is unknown.
+    /// The number of its names. For a directory, two more than the number of its subdirectories.
     pub links: u32,
+    /// The number of a device (`st_rdev`); zero for other types.
+    pub device: u64,
+    /// For how long the kernel may use these attributes without asking again.
+    pub valid: Duration,
     /// Its user and group.
     pub owner: FileOwner,
 }
@@ -84,6 +112,8 @@ pub struct AttributeRequest {
     pub size: Option<u64>,
     /// The time of the last modification.
     pub modified: Option<NewTime>,
+    /// The time of the last access.
+    pub accessed: Option<NewTime>,
     /// The open file through which the program makes the change.
     pub handle: Option<HandleNumber>,
 }

@@ -1,5 +1,6 @@
 //! Connects the [`FileSystem`](crate::FileSystem) to the kernel. Only this folder uses `fuser`.
 
+mod process;
 mod reply;
 mod requests;
 mod session;

@@ -5,7 +5,9 @@
 //!
 //! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task for each.
 //!
-//! Deliberately absent: leases and callbacks. The cluster does not know which files are open.
+//! Every request to the cluster names an inode, or one name in a directory, by id.
+//!
+//! Deliberately absent: whole paths, leases and callbacks. The cluster does not know which files are open.
 
 mod dirty;
 mod error;
@@ -15,6 +17,8 @@ mod interface;
 mod kernel;
 mod limit;
 mod mount_point;
+mod names;
+mod operation;
 mod part_source;
 mod settings;
 mod signal;
@@ -24,8 +28,8 @@ mod volume;
 pub use error::MountError;
 pub use file_system::{DirectoryPage, FileSystem};
 pub use interface::{
-    AttributeRequest, Attributes, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened, SpaceUse,
-    WriteOrigin,
+    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened,
+    SpaceUse, WriteOrigin,
 };
 pub use kernel::Mount;
 pub use limit::CACHE_TIME;

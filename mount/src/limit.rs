@@ -28,8 +28,16 @@ pub const STORING_BYTES_MAX: usize = 24 * MIB;
 pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
 /// The memory of the files and directories that the kernel knows. Beyond this, it is asked to forget some.
 pub const INODES_BYTES_MAX: usize = 32 * MIB;
-/// The memory of a file or directory besides its name and its extended attributes.
+/// The memory of a file or directory besides its names and its extended attributes.
 pub const INODE_OVERHEAD_BYTES: usize = 1024;
+/// The memory of one name of an inode besides its text.
+pub const NAME_OVERHEAD_BYTES: usize = 768;
+/// Processes whose removals are grouped into operations. Beyond this, the operation that was idle longest ends.
+pub const OPERATIONS_MAX: usize = 1024;
+/// An operation ends after this time without a removal, because another process may have its process id by then.
+pub const OPERATION_IDLE_MAX: Duration = Duration::from_secs(60);
+/// Threads whose process ids are cached.
+pub const THREADS_MAX: usize = 1024;
 /// Extents of all open files that stay in memory.
 pub const CACHED_EXTENTS_MAX: u64 = 64 * 1024;
 /// Entries that all open directories request at once.
@@ -41,4 +49,4 @@ pub const PENDING_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// A new content that gets this many bytes in that time can wait longer. So a long copy is not published in parts.
 pub const PROGRESS_BYTES: u64 = 64 * MIB as u64;
 
-const _: () = assert!(PENDING_TIME_MAX.as_secs() * 1000 < dfs_core::limit::DELETE_GRACE_MIN_MS, "drafts do not expire");
+const _: () = assert!(PENDING_TIME_MAX.as_secs() * 1000 < dfs_core::limit::DISPLACED_KEPT_MS, "drafts do not expire");

@@ -1,30 +1,38 @@
-//! What the mount knows about one file or directory. Decides what a reply of the cluster means for it, and how its changes
-//! are stored.
+//! What the mount knows about one file or directory. Decides what a reply of the cluster means for it.
+
+mod plan;
 
 use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::{CACHE_TIME, PENDING_TIME_MAX, PROGRESS_BYTES};
-use dfs_client::{FileInfo, FileName, FileSnapshot, Replace};
-use dfs_core::merge::fits_in_place;
+use crate::names::EntryName;
+use dfs_client::{FileInfo, FilePath, FileSnapshot, InodeId};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, ExtendedAttributes, FileAttributes, ListEntry};
+use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, ListEntry};
 use rustix::io::Errno;
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// What the cluster has of an inode.
+/// The committed state of an inode.
 #[derive(Debug)]
 pub enum StoredEntry {
-    /// Unless it is kept, the directory disappears with its last entry.
-    Directory {
-        is_kept: bool,
-    },
+    Directory,
     File(Arc<FileSnapshot>),
-    /// A file that was created here and is not stored yet. `O_EXCL` makes it exclusive.
-    NewFile {
-        is_exclusive: bool,
-    },
+    NewFile(NewFile),
+}
+
+/// A file that was created here and is not stored yet.
+#[derive(Debug)]
+pub struct NewFile {
+    /// Absent once it has lost its name. It is never stored then.
+    pub path: Option<FilePath>,
+    /// True if it was created with `O_EXCL`.
+    pub is_exclusive: bool,
+    /// True if its creator has opened it for reading.
+    pub is_readable: bool,
+    /// False if the cluster has refused its id.
+    pub is_reserved: bool,
 }
 
 /// Changes that are not stored yet.
@@ -52,10 +60,10 @@ pub struct PendingChanges {
 pub enum Validity {
     /// The inode is up to date now.
     Current,
-    /// The inode keeps its name, but has not taken over the reply. The next `open` asks again.
+    /// The inode has not taken over the content of the reply. The next `open` asks again.
     Undecided,
-    /// The name needs another inode, or none. Programs that have this one open keep its content.
-    Superseded,
+    /// The cluster no longer has the inode.
+    Gone,
 }
 
 /// What to do with changes that have waited for long.
@@ -67,13 +75,21 @@ pub enum Overdue {
 
 #[derive(Debug)]
 pub struct InodeState {
+    /// The inode in the cluster. It changes only if the commit of a new file goes to another inode than the reserved one.
+    pub id: InodeId,
     pub stored: StoredEntry,
     /// The stored attributes.
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
     pub pending: PendingChanges,
-    /// True if a program has removed the name through this mount.
-    pub is_unlinked: bool,
+    /// The stored ctime.
+    changed: FileTime,
+    /// The time of the last change that is not stored: of the file, or of the entries of the directory.
+    pub touched: Option<FileTime>,
+    /// What stat(2) shows as the number of links.
+    pub links: u32,
+    /// True if the cluster did not have the inode at the last request.
+    pub is_gone: bool,
     pub handles: u32,
     /// The number of handles that can write.
     pub writers: u32,
@@ -81,55 +97,82 @@ pub struct InodeState {
     pub losses: (u32, Errno),
     /// Increases when the content changes, and the kernel's cache does not.
     pub generation: u64,
+    /// How often this mount has removed the directory. See [`Attributes::generation`](crate::Attributes::generation).
+    pub removals: u64,
     /// The kernel has cached nothing from before this generation.
     pub cached_generation: u64,
     /// Replies to requests from before this time are outdated.
     pub known_since: Instant,
     /// When this mount last changed an entry of this directory.
     pub entry_changed: Option<Instant>,
-    /// When the last request was sent that found the inode current.
+    /// When the last request was sent that returned the attributes. Absent if they have changed since.
+    refreshed: Option<Instant>,
+    /// When the last request was sent that found the content current.
     confirmed: Option<Instant>,
     /// Requests until this time do not save `open` its own.
     doubted_until: Option<Instant>,
+    /// The names of this file that the kernel has from listings, and until when it may use them without a lookup.
+    listed: Vec<(EntryName, Instant)>,
 }
 
 impl InodeState {
-    pub fn new(stored: StoredEntry, attributes: FileAttributes, now: Instant) -> InodeState {
+    pub fn new(id: InodeId, stored: StoredEntry, attributes: FileAttributes, now: Instant) -> InodeState {
         InodeState {
+            id,
             stored,
             attributes,
             extended: ExtendedAttributes::default(),
             pending: PendingChanges::default(),
-            is_unlinked: false,
+            changed: FileTime(i64::MIN),
+            touched: Some(attributes.modified),
+            links: 1,
+            is_gone: false,
             handles: 0,
             writers: 0,
             losses: (0, Errno::IO),
             generation: 0,
+            removals: 0,
             cached_generation: 0,
             known_since: now,
             entry_changed: None,
+            refreshed: None,
             confirmed: None,
             doubted_until: None,
+            listed: Vec::new(),
         }
     }
 
-    /// Returns the state of what a request from the time `asked` has found. Directories without attributes get `default`.
-    pub fn found(entry: &ListEntry, default: FileAttributes, asked: Instant) -> InodeState {
-        let stored = match entry {
-            ListEntry::File(info) => StoredEntry::File(FileSnapshot::new(info.clone())),
-            ListEntry::Directory(_) => StoredEntry::Directory { is_kept: false },
+    /// Returns the state of what a request from the time `asked` has found.
+    pub fn found(entry: &ListEntry, asked: Instant) -> InodeState {
+        let (stored, attributes) = match entry {
+            ListEntry::File(info) => (StoredEntry::File(FileSnapshot::new(info.clone())), info.attributes),
+            ListEntry::Directory(info) => (StoredEntry::Directory, info.attributes),
         };
-        let mut state = InodeState::new(stored, default, asked);
-        state.handle_found(Some(entry), asked, false);
+        let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), stored, attributes, asked) };
+        state.handle_found(Some(entry), asked);
         state
     }
 
     pub fn is_directory(&self) -> bool {
-        matches!(self.stored, StoredEntry::Directory { .. })
+        matches!(self.stored, StoredEntry::Directory)
     }
 
     pub fn is_new(&self) -> bool {
-        matches!(self.stored, StoredEntry::NewFile { .. })
+        matches!(self.stored, StoredEntry::NewFile(_))
+    }
+
+    pub fn is_exclusive(&self) -> bool {
+        matches!(self.stored, StoredEntry::NewFile(NewFile { is_exclusive: true, .. }))
+    }
+
+    /// Returns true if the file has lost its name before it was stored.
+    pub fn is_nameless(&self) -> bool {
+        matches!(self.stored, StoredEntry::NewFile(NewFile { path: None, .. }))
+    }
+
+    /// Returns the name that the first commit gives to the file.
+    pub fn new_path(&self) -> Option<&FilePath> {
+        if let StoredEntry::NewFile(new) = &self.stored { new.path.as_ref() } else { None }
     }
 
     pub fn file(&self) -> Option<&Arc<FileSnapshot>> {
@@ -142,6 +185,11 @@ impl InodeState {
 
     fn has_new_bytes(&self) -> bool {
         self.pending.dirty.count() > 0 || self.pending.draft.is_some()
+    }
+
+    /// Returns true if no stored bytes remain in the file.
+    fn has_new_content(&self) -> bool {
+        self.base().is_none() || self.pending.draft.is_some()
     }
 
     /// Returns the content that has the bytes outside of the dirty ranges, unless it is empty.
@@ -159,14 +207,42 @@ impl InodeState {
 
     /// Returns the attributes with the pending changes.
     pub fn shown_attributes(&self) -> FileAttributes {
-        self.pending.attributes.apply(self.attributes)
+        let touched = self.touched.filter(|_| self.is_directory() && self.is_touched());
+        self.pending
+            .attributes
+            .apply(FileAttributes { modified: touched.unwrap_or(self.attributes.modified), ..self.attributes })
     }
 
-    /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so. The kernel
-    /// caches names of files only from listings.
+    /// Returns true if the last change is not stored.
+    pub fn is_touched(&self) -> bool {
+        self.touched > Some(self.changed)
+    }
+
+    /// Returns the ctime with the pending changes.
+    pub fn shown_changed(&self) -> FileTime {
+        self.changed.max(self.touched.unwrap_or(self.changed))
+    }
+
+    /// Returns true if this is a file with bits that give privileges.
+    pub fn has_set_id(&self) -> bool {
+        !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
+    }
+
+    /// Adds the loss of the set-ID bits to the pending changes.
+    pub fn clear_set_id(&mut self) {
+        self.pending.attributes.clears_set_id |= self.has_changes();
+    }
+
+    /// Returns true if `stat` must ask the cluster.
+    pub fn needs_refresh(&self, now: Instant) -> bool {
+        let is_removed = self.is_directory() && self.links == 0;
+        self.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME) && !self.has_changes() && !is_removed
+    }
+
+    /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
     pub fn is_confirmed(&self, now: Instant) -> bool {
         let is_recent = self.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.is_new() || self.is_unlinked || is_recent && self.confirmed > self.doubted_until
+        self.is_new() || is_recent && self.confirmed > self.doubted_until
     }
 
     /// Makes `open` ask the cluster, until a lookup after this time.
@@ -174,68 +250,166 @@ impl InodeState {
         self.doubted_until = self.doubted_until.max(Some(time));
     }
 
-    /// Handles what a request from the time `asked` has found under the name of this inode.
-    pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant, is_opening: bool) -> Validity {
-        let validity = match (&self.stored, entry) {
-            _ if asked < self.known_since || self.is_new() => Validity::Undecided,
-            (StoredEntry::Directory { .. }, Some(ListEntry::Directory(info))) => {
-                self.stored = StoredEntry::Directory { is_kept: info.attributes.is_some() };
-                let attributes = info.attributes.unwrap_or(self.attributes);
-                if attributes.modified != self.attributes.modified {
-                    self.pending.attributes.modified = None;
-                }
-                (self.attributes, self.extended) = (attributes, info.extended.clone());
-                Validity::Current
-            }
-            (StoredEntry::File(known), Some(ListEntry::File(info))) if known.info.origin() == info.origin() => {
-                let validity = self.classify(&known.info, info, is_opening);
-                if validity == Validity::Current {
-                    self.rebase(info.clone());
-                }
-                validity
-            }
-            _ => Validity::Superseded,
-        };
-        match validity {
-            Validity::Current => (self.known_since, self.confirmed) = (asked, Some(asked)),
-            Validity::Undecided => self.doubt_until(asked),
-            Validity::Superseded => self.known_since = asked,
-        }
-        validity
+    /// Records that the inode has changed in the cluster until this time, in an unknown way.
+    pub fn expire(&mut self, time: Instant) {
+        (self.known_since, self.refreshed) = (self.known_since.max(time), None);
+        self.doubt_until(time);
     }
 
-    /// Decides whether the inode can take over another revision of its file. The kernel has one cache for all its handles.
-    fn classify(&self, known: &FileInfo, found: &FileInfo, is_opening: bool) -> Validity {
-        let has_only_grown = known.lineage.last_edit == found.lineage.last_edit && known.size <= found.size;
-        if known.revision() == found.revision() {
-            Validity::Current
-        } else if self.has_changes() {
-            Validity::Undecided
-        } else if has_only_grown || self.handles == 0 {
-            Validity::Current
-        } else if self.writers == 0 {
-            Validity::Superseded
-        } else if is_opening {
+    /// Records that a listing has given a name of this file to the kernel.
+    pub fn handle_listed(&mut self, name: EntryName, now: Instant) {
+        self.listed.retain(|(other, until)| *other != name && now < *until);
+        self.listed.reserve_exact(1);
+        // The kernel starts its time a little later.
+        self.listed.push((name, now + 2 * CACHE_TIME));
+    }
+
+    /// Returns the names through which the kernel may reach this file without a lookup.
+    pub fn listed_names(&self, now: Instant) -> Vec<EntryName> {
+        self.listed.iter().filter(|(_, until)| now < *until).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Records that the kernel has renamed or dropped a name of this file.
+    pub fn move_listed(&mut self, old: &EntryName, new: Option<&EntryName>) {
+        if let Some(index) = self.listed.iter().position(|(name, _)| name == old) {
+            let (_, until) = self.listed.remove(index);
+            self.listed.extend(new.map(|name| (name.clone(), until)));
+        }
+    }
+
+    /// Handles what a request from the time `asked` has found of this inode. Any other revision replaces the known one, also
+    /// an older one after a recovery of the cluster.
+    pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant) -> Validity {
+        // A commit that was reported as failed may have stored a file that is nameless here.
+        if asked < self.known_since || self.new_path().is_some() || self.is_nameless() && entry.is_none() {
+            self.doubt_until(asked);
+            return Validity::Undecided;
+        }
+        let Some(entry) = entry else {
+            self.generation += u64::from(!self.is_gone);
+            self.is_gone = true;
+            self.expire(asked);
+            return Validity::Gone;
+        };
+        (self.known_since, self.refreshed) = (asked, Some(asked));
+        if self.take_over(entry) {
+            self.confirmed = Some(asked);
             Validity::Current
         } else {
+            self.doubt_until(asked);
             Validity::Undecided
         }
     }
 
-    /// Takes over what the cluster has now. Pending changes then apply to it.
-    pub fn rebase(&mut self, info: FileInfo) {
-        (self.attributes, self.extended) = (info.attributes, info.extended.clone());
-        if self.file().is_none_or(|known| known.info.revision() != info.revision()) {
-            self.stored = StoredEntry::File(FileSnapshot::new(info));
-            self.generation += 1;
+    /// Handles the reply to a change of the attributes or names by this mount. Returns the time of the change.
+    pub fn handle_changed(&mut self, entry: &ListEntry, now: Instant) -> FileTime {
+        let changed = match entry {
+            ListEntry::File(info) => info.changed,
+            ListEntry::Directory(info) => info.changed,
+        };
+        // A lookup may have found a later state during the wait.
+        if changed < self.changed {
+            self.expire(now);
+        } else {
+            self.take_over(entry);
+            (self.known_since, self.refreshed) = (now, Some(now));
         }
+        changed
+    }
+
+    /// Takes over the attributes, and the content unless pending changes depend on another one. Returns false in that case.
+    fn take_over(&mut self, entry: &ListEntry) -> bool {
+        match entry {
+            ListEntry::Directory(info) => {
+                (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
+                (self.links, self.is_gone) = (u32::try_from(info.subdirectories + 2).unwrap_or(u32::MAX), false);
+            }
+            ListEntry::File(info) if self.has_new_bytes() => {
+                self.take_attributes(info);
+                return self.file().is_some_and(|known| known.info.revision() == info.revision());
+            }
+            ListEntry::File(info) => self.rebase(info.clone()),
+        }
+        true
+    }
+
+    fn take_attributes(&mut self, info: &FileInfo) {
+        (self.attributes, self.extended, self.changed) = (info.attributes, info.extended.clone(), info.changed);
+        (self.links, self.is_gone) = (info.links, false);
+    }
+
+    /// Takes over the committed state. Pending changes then apply to it.
+    fn rebase(&mut self, info: FileInfo) {
+        self.id = info.inode;
+        self.take_attributes(&info);
+        if self.file().is_some_and(|known| known.info.revision() == info.revision()) {
+            self.handle_merged(info);
+        } else {
+            self.set_content(FileSnapshot::new(info));
+        }
+    }
+
+    /// Sets the stored content, which the kernel has not cached.
+    pub fn set_content(&mut self, content: Arc<FileSnapshot>) {
+        self.stored = StoredEntry::File(content);
+        self.generation += 1;
+    }
+
+    /// Takes over other extents of the known revision.
+    pub fn handle_merged(&mut self, info: FileInfo) {
+        let layout = |info: &FileInfo| (info.blob, info.extents, info.stored_bytes);
+        if self
+            .file()
+            .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
+        {
+            self.stored = StoredEntry::File(FileSnapshot::new(info));
+        }
+    }
+
+    /// Handles the removal of a name by this mount, whose reply does not describe the inode.
+    pub fn handle_unlinked(&mut self, now: Instant) {
+        if let StoredEntry::NewFile(new) = &mut self.stored {
+            new.path = None;
+        }
+        self.removals += u64::from(self.is_directory());
+        self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
+        self.expire(now);
+    }
+
+    /// Handles the creation or removal of a file in this directory that the cluster does not know.
+    pub fn handle_local_entry(&mut self, time: FileTime, now: Instant) {
+        self.touch(time);
+        self.entry_changed = Some(now);
+    }
+
+    /// Handles a change of an entry of this directory by this mount. `time` is the new ctime of the entry's file. It is also
+    /// that of the directory, unless the directory has a later one. This saves a request after each change.
+    pub fn handle_stored_entry(&mut self, time: Option<FileTime>, now: Instant) {
+        self.entry_changed = Some(now);
+        match time.filter(|time| *time > self.changed) {
+            Some(time) => (self.attributes.modified, self.changed, self.known_since) = (time, time, now),
+            None => self.expire(now),
+        }
+    }
+
+    /// Adds a change of attributes to the pending changes.
+    pub fn handle_attributes(&mut self, change: AttributeChange, now: FileTime) {
+        self.pending.attributes = self.pending.attributes.then(change);
+        self.touch(now);
+    }
+
+    fn touch(&mut self, now: FileTime) {
+        self.touched = self.touched.max(Some(now.max(FileTime(self.changed.0.saturating_add(1)))));
+    }
+
+    fn modify(&mut self, now: FileTime) {
+        self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
     }
 
     /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
     /// has at their commit, so they cannot share one with changes at offsets.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let is_exclusive = matches!(self.stored, StoredEntry::NewFile { is_exclusive: true });
-        let is_shared = !is_exclusive && !self.pending.replaces && !self.is_unlinked;
+        let is_shared = !self.is_exclusive() && !self.pending.replaces && !self.is_nameless();
         is_shared && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
@@ -243,13 +417,13 @@ impl InodeState {
         self.pending.written_bytes += range.end - range.start;
         self.pending.dirty.write(range, bytes);
         self.pending.has_offsets |= !is_append;
-        self.pending.attributes.modified = Some(now);
+        self.modify(now);
     }
 
     pub fn handle_extend(&mut self, size: u64, now: FileTime) {
         self.pending.dirty.extend(size);
         self.pending.has_offsets = true;
-        self.pending.attributes.modified = Some(now);
+        self.modify(now);
     }
 
     pub fn handle_truncate(&mut self, size: u64, now: FileTime) {
@@ -259,45 +433,7 @@ impl InodeState {
         }
         self.pending.dirty.truncate(size);
         self.pending.has_offsets = true;
-        self.pending.attributes.modified = Some(now);
-    }
-
-    /// Returns the edit that stores the pending changes of the file `name`. `is_early` is true if no program has asked for
-    /// that. Other clients then do not get to see half of a new content.
-    pub fn plan_edit(&self, name: FileName, is_early: bool) -> Edit {
-        let (size, ranges) = (self.size(), self.pending.dirty.edited(self.base_size()));
-        let is_new_content = self.base().is_none() || self.pending.draft.is_some();
-        let target = match &self.stored {
-            _ if self.is_unlinked || is_early && is_new_content && self.pending.has_offsets => EditTarget::Draft,
-            StoredEntry::NewFile { is_exclusive: true } => EditTarget::Name(name, Replace::Never),
-            _ if !self.pending.has_offsets => EditTarget::Name(name, Replace::Append),
-            StoredEntry::File(file) if !is_new_content && fits_in_place(&file.info, &ranges, size) => {
-                EditTarget::InPlace
-            }
-            StoredEntry::File(file) => EditTarget::Successor(file.info.revision()),
-            _ => EditTarget::Name(name, if self.pending.replaces { Replace::Any } else { Replace::Never }),
-        };
-        let base = self.base().map(|base| base.info.revision());
-        Edit { base, ranges, size, attributes: self.pending.attributes, target }
-    }
-
-    /// Handles the commit of the pending changes, whose result is `info`.
-    pub fn handle_stored(&mut self, target: &EditTarget, info: FileInfo, now: Instant) {
-        if *target == EditTarget::Draft {
-            let PendingChanges { attributes, replaces, has_offsets, .. } = self.pending;
-            let draft = Some(FileSnapshot::new(info));
-            self.pending = PendingChanges { attributes, replaces, has_offsets, draft, ..PendingChanges::default() };
-            return;
-        }
-        // An append succeeds whatever others have done to the file.
-        let is_edited = |known: &Arc<FileSnapshot>| {
-            (known.info.origin(), known.info.lineage.last_edit) != (info.origin(), info.lineage.last_edit)
-        };
-        let has_changes_of_others =
-            !self.pending.has_offsets && (info.size != self.size() || self.file().is_some_and(is_edited));
-        let generation = self.generation + u64::from(has_changes_of_others);
-        self.rebase(info);
-        (self.pending, self.generation, self.known_since) = (PendingChanges::default(), generation, now);
+        self.modify(now);
     }
 
     /// Returns what to do with changes that have waited for long. Drafts expire, and so do uploads without progress. Must be
@@ -308,7 +444,7 @@ impl InodeState {
         }
         self.pending.waiting_since = Some(now);
         let is_busy = std::mem::take(&mut self.pending.written_bytes) >= PROGRESS_BYTES;
-        if self.is_unlinked || is_busy && (self.base().is_none() || self.pending.draft.is_some()) {
+        if self.is_nameless() || is_busy && self.has_new_content() {
             self.pending.draft.is_some().then_some(Overdue::RenewDraft)
         } else {
             Some(Overdue::Store)
@@ -325,14 +461,6 @@ impl InodeState {
     /// Fails if changes were lost more than `known` times.
     pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
         if self.losses.0 == known { Ok(()) } else { Err(self.losses.1) }
-    }
-
-    /// Drops changes that could not be stored. They may or may not have taken effect.
-    pub fn handle_lost(&mut self, error: Errno) {
-        self.pending = PendingChanges::default();
-        self.losses = (self.losses.0 + 1, error);
-        self.generation += 1;
-        self.is_unlinked |= self.is_new();
     }
 }
 

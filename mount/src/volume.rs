@@ -1,9 +1,10 @@
 //! The mounted directory tree: what all operations share.
 //!
-//! All tasks run on one thread, so what they do between two waits is atomic. They take locks in this order: an inode, then
-//! [`Volume::renames`]. A signal can cancel an operation at any wait.
+//! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode at a time.
+//! A signal can cancel an operation at any wait.
 
 mod attribute;
+mod commit;
 mod handle;
 mod listing;
 mod name;
@@ -15,27 +16,30 @@ pub use handle::OpenFile;
 pub use listing::OpenDirectory;
 pub use store::UploadStream;
 
-use crate::error::{MountError, errno};
-use crate::inode::{Inode, InodeTable};
+use crate::error::MountError;
+use crate::inode::{Inode, InodeTable, LiveInodes};
 use crate::interface::{InodeNumber, KernelCache};
 use crate::limit::{
     CACHE_TIME, CACHED_EXTENTS_MAX, DIRTY_BYTES_MAX, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX,
     STREAMS_MAX,
 };
-use crate::state::{InodeState, Overdue, StoredEntry};
+use crate::names::EntryName;
+use crate::operation::OperationTable;
+use crate::state::{InodeState, Overdue};
 use crate::{MountSettings, MountStatus};
-use dfs_client::{Client, FileName, World};
+use dfs_client::{Client, ClientError, FileTarget, InodeId, World};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileAttributes, FileOwner, ListEntry};
+use dfs_core::wire::metadata::{FileOwner, ListEntry};
 use dfs_transport::world::Lane;
 use futures_util::future::join_all;
 use handle::HandleTable;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub struct Volume {
@@ -49,10 +53,10 @@ pub struct Volume {
     pub directories: HandleTable<tokio::sync::Mutex<OpenDirectory>>,
     /// The user of this process, who owns what has no owner.
     pub owner: FileOwner,
-    /// The attributes of directories that have none.
-    default_attributes: FileAttributes,
-    /// Requests name files by their paths. A rename excludes them, so that these paths stay valid.
-    renames: RwLock<()>,
+    pub operations: Mutex<OperationTable>,
+    live: Arc<LiveInodes>,
+    /// The ids for the next new files.
+    reserved: tokio::sync::Mutex<Option<Range<InodeId>>>,
     /// Reads and writes the temporary files, in order.
     spill_lane: Lane,
     memory: MemoryLimits,
@@ -73,18 +77,22 @@ struct MemoryLimits {
 
 impl Volume {
     pub async fn new(world: &World, client: Client, settings: MountSettings) -> Result<Arc<Volume>, MountError> {
-        let (default_attributes, now) = (world.wall_clock.now().into(), Instant::now());
         client.admin().who_leads().await?;
-        let root = match &settings.prefix {
-            None => InodeState::new(StoredEntry::Directory { is_kept: true }, default_attributes, now),
-            Some(prefix) => match client.tree().find(prefix.clone()).await? {
-                Some(entry @ ListEntry::Directory(_)) => InodeState::found(&entry, default_attributes, now),
-                _ => return Err(MountError::NoPrefix(prefix.clone())),
-            },
+        let (target, asked) =
+            (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
+        let root = match (client.tree().find(target.clone()).await?, &settings.prefix) {
+            // Otherwise the mounted directory would disappear with its last file.
+            (Some(ListEntry::Directory(found)), _) if !found.is_kept && !settings.is_read_only => {
+                let kept =
+                    client.tree().set_attributes(FileTarget::Inode(found.inode), Default::default(), None).await?;
+                InodeState::found(&kept, asked)
+            }
+            (Some(entry @ ListEntry::Directory(_)), _) => InodeState::found(&entry, asked),
+            (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
+            (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
-        let mut inodes = InodeTable::default();
-        let root = inodes.create(root);
-        inodes.remember(&root);
+        let (live, mut inodes) = (LiveInodes::new(root.id), InodeTable::default());
+        inodes.remember(&live.create(root));
         Ok(Arc::new(Volume {
             world: world.clone(),
             settings,
@@ -94,9 +102,10 @@ impl Volume {
             files: HandleTable::new(),
             directories: HandleTable::new(),
             owner: FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() },
-            default_attributes,
+            operations: Mutex::default(),
+            live,
+            reserved: None.into(),
             is_stopping: false.into(),
-            renames: RwLock::new(()),
             spill_lane: world.scope.lane("spill"),
             memory: MemoryLimits {
                 dirty: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
@@ -117,35 +126,17 @@ impl Volume {
         self.world.wall_clock.now().into()
     }
 
-    /// Returns the path of an inode in the cluster, with a slash after each component.
-    fn path(&self, inode: &Inode) -> String {
-        self.settings.prefix.as_ref().map_or_else(|| inode.path(), |prefix| format!("{prefix}/{}", inode.path()))
-    }
-
-    fn name(&self, inode: &Inode) -> Result<FileName, Errno> {
-        FileName::new(self.path(inode).trim_end_matches('/')).map_err(errno)
-    }
-
-    fn child_name(&self, parent: &Inode, name: &str) -> Result<FileName, Errno> {
-        FileName::new(self.path(parent) + name).map_err(errno)
-    }
-
-    /// Returns true if the inode is the root of the cluster, which has no name and no stored attributes.
-    fn is_cluster_root(&self, inode: &Inode) -> bool {
-        inode.number == InodeNumber::ROOT && self.settings.prefix.is_none()
-    }
-
     /// Returns the open files with changes that are not stored yet.
     fn changed_files(&self) -> Vec<Arc<Inode>> {
-        let open: BTreeMap<u64, Arc<Inode>> =
-            self.files.all().iter().map(|file| (file.inode.number.0, Arc::clone(&file.inode))).collect();
+        let open: BTreeMap<InodeId, Arc<Inode>> =
+            self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
         open.into_values().filter(|inode| inode.state.lock().has_changes()).collect()
     }
 
     pub fn status(&self) -> MountStatus {
         let mut changed = self.changed_files();
-        changed.retain(|inode| !inode.state.lock().is_unlinked);
-        let first = changed.first().map(|inode| inode.path().trim_end_matches('/').to_owned());
+        changed.retain(|inode| !inode.state.lock().is_nameless());
+        let first = changed.first().map(|inode| inode.describe());
         MountStatus {
             process: std::process::id(),
             unstored_files: changed.len(),
@@ -168,16 +159,38 @@ impl Volume {
         join_all(self.changed_files().into_iter().map(store)).await.into_iter().filter(|is_stored| !is_stored).count()
     }
 
-    /// Frees memory and stores old changes, for as long as the mount exists.
+    /// Frees memory, stores old changes and drops outdated pages of open files, for as long as the mount exists.
     pub async fn trim(self: Arc<Self>) {
-        loop {
-            sleep(CACHE_TIME / 5).await;
-            self.trim_files();
-            let names = self.inodes.lock().surplus();
-            if let Some(kernel) = self.kernel.get().filter(|_| !names.is_empty()).cloned() {
-                let forget = move |(parent, name): &(InodeNumber, String)| kernel.drop_name(*parent, name);
-                let _ = self.world.scope.blocking(move || names.iter().for_each(forget)).await;
+        let free = async {
+            loop {
+                sleep(CACHE_TIME / 5).await;
+                self.trim_files();
+                let names = self.inodes.lock().surplus();
+                self.drop_names(names).await;
             }
+        };
+        // The request that finds another revision cannot do this itself: the kernel would ignore the size in its reply.
+        let drop_pages = async {
+            loop {
+                sleep(CACHE_TIME / 5).await;
+                let cached = self.files.all().into_iter().filter(|file| !file.is_direct);
+                let inodes: Vec<Arc<Inode>> = cached.map(|file| Arc::clone(&file.inode)).collect();
+                for inode in inodes {
+                    self.drop_outdated_cache(&inode).await;
+                }
+            }
+        };
+        tokio::join!(biased; free, drop_pages);
+    }
+
+    /// Makes the kernel forget names. This waits for the requests in their directories.
+    fn drop_names(&self, names: Vec<EntryName>) -> impl Future<Output = ()> + Send + use<> {
+        let kernel = self.kernel.get().filter(|_| !names.is_empty()).cloned();
+        let (scope, live) = (self.world.scope.clone(), Arc::clone(&self.live));
+        async move {
+            let Some(kernel) = kernel else { return };
+            let forget = move |name: &EntryName| kernel.drop_name(live.number(name.directory), &name.name);
+            let _ = scope.blocking(move || names.iter().for_each(forget)).await;
         }
     }
 

@@ -21,13 +21,13 @@ use crate::oracle::{ContentId, Oracle, UploadAttempt};
 use crate::trace::Trace;
 use crate::verdict::{AnyError, Failure, Tally};
 use composed::ComposedFiles;
-use dfs_client::{ClientError, DownloadRequest, Progress, Resume, UploadRequest};
-use dfs_core::id::FileId;
+use dfs_client::{ClientError, DownloadRequest, Progress, Replace, Resume, UploadRequest};
+use dfs_core::id::InodeId;
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{FileInfo, FileTarget, Replace};
+use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
 use std::future::Future;
 use std::io::Cursor;
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub struct SharedRecords {
     pub trace: Trace,
     /// If set, one of this many uploads has large chunks.
     pub large_chunks_every: Option<u64>,
-    /// True if half of the overwrites replace any version, not only the one that they have seen.
+    /// True if half of the overwrites replace any file, not only the one that they have seen.
     pub replaces_any: bool,
     /// The files that users append to, edit and copy.
     pub(crate) composed: ComposedFiles,
@@ -190,7 +190,7 @@ impl CheckedUser<'_> {
                 None => (Outcome::Unknown, "its client vanished".to_owned()),
                 Some(Ok(info)) => {
                     self.shared.oracle.upload_acknowledged(&attempt, &info);
-                    (Outcome::Done, format!("file {}, {} bytes", info.file, info.size))
+                    (Outcome::Done, format!("file {}, {} bytes", info.inode, info.size))
                 }
                 Some(Err(ClientError::NameExists { .. })) => (Outcome::Exists, "exists".to_owned()),
                 Some(Err(error @ ClientError::Replaced { .. })) => (Outcome::Exists, error.to_string()),
@@ -210,7 +210,7 @@ impl CheckedUser<'_> {
         let mut request = UploadRequest::new(name.clone(), attempt.attributes());
         request.replace = match attempt.overwrites {
             true if self.shared.replaces_any && attempt.id.is_multiple_of(2) => Replace::Any,
-            true => Replace::Seen,
+            true => Replace::Unchanged,
             false => Replace::Never,
         };
         // An upload resumes an earlier one only if the modification time is the same. Each content has its own.
@@ -224,23 +224,24 @@ impl CheckedUser<'_> {
 
     /// Deletes the file with this name.
     pub async fn delete(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let deletion = self.user.client().tree().delete(FileTarget::Name(name.clone()));
-        self.record_deletion(name, async { deletion.await.map(|info| Some(info.file)) }).await
+        let deletion = self.user.client().tree().delete(name.clone(), None);
+        self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
     }
 
-    /// Looks up the id of the file with this name, and deletes the file by its id. Fails if the file does not exist.
+    /// Looks up the id of the file with this name, and deletes the name if that file still has it. Fails if the file does not exist.
     pub async fn delete_by_id(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let info = self.finish("stat", name, self.user.client().tree().stat(FileTarget::Name(name.clone()))).await??;
-        let deletion = self.user.client().tree().delete(FileTarget::Id(info.file));
-        self.record_deletion(name, async { deletion.await.map(|info| Some(info.file)) }).await
+        let info = self.finish("stat", name, self.user.client().tree().stat(name.clone())).await??;
+        let deletion = self.user.client().tree().delete(name.clone(), Some(info.inode));
+        self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
     }
 
     /// Looks up the id of the file with this name, and deletes the file with a request that can delete many files.
     pub async fn delete_listed(&self, name: &FileName) -> Result<OperationResult, AnyError> {
         let client = self.user.client();
         let deletion = async {
-            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
-            Ok(client.tree().delete_listed(name.as_str(), vec![info.file]).await?.first().copied())
+            let info = client.tree().stat(name.clone()).await?;
+            let listed = vec![DeleteFile { path: name.clone().into(), expected: Some(info.inode) }];
+            Ok((client.tree().delete_listed(listed).await? == [true]).then_some(info.inode))
         };
         self.record_deletion(name, deletion).await
     }
@@ -250,7 +251,7 @@ impl CheckedUser<'_> {
     async fn record_deletion(
         &self,
         name: &FileName,
-        deletion: impl Future<Output = Result<Option<FileId>, ClientError>>,
+        deletion: impl Future<Output = Result<Option<InodeId>, ClientError>>,
     ) -> Result<OperationResult, AnyError> {
         self.shared.oracle.begin_removal(name);
         self.record("delete", name, Operation::Delete, async {
@@ -270,7 +271,7 @@ impl CheckedUser<'_> {
 
     /// Reads the metadata of a file.
     pub async fn stat(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let stat = self.user.client().tree().stat(FileTarget::Name(name.clone()));
+        let stat = self.user.client().tree().stat(name.clone());
         self.record("stat", name, Operation::Stat, async { self.found(self.finish("stat", name, stat).await?) }).await
     }
 
@@ -286,8 +287,8 @@ impl CheckedUser<'_> {
     async fn read_whole(&self, name: &FileName, by_id: bool) -> Result<Result<FileInfo, ClientError>, AnyError> {
         let client = self.user.client();
         let opened = async {
-            let named = FileTarget::Name(name.clone());
-            let target = if by_id { FileTarget::Id(client.tree().stat(named).await?.file) } else { named };
+            let named = FileTarget::from(name.clone());
+            let target = if by_id { FileTarget::Inode(client.tree().stat(named).await?.inode) } else { named };
             client.open(target, &DownloadRequest::default()).await
         };
         let reader = match opened.await {
@@ -324,7 +325,7 @@ impl CheckedUser<'_> {
 
     async fn download_range(&self, name: &FileName, range: ByteRange) -> Result<(FileInfo, Vec<u8>), ClientError> {
         let client = self.user.client();
-        let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
+        let info = client.tree().stat(name.clone()).await?;
         let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
         let bytes = client.download(&info, &request)?.read_all().await?;
         Ok((info, bytes))
@@ -334,7 +335,7 @@ impl CheckedUser<'_> {
     pub async fn resume_read(&self, name: &FileName, mut copy: Vec<u8>) -> Result<(), AnyError> {
         let client = self.user.client();
         let reading = async {
-            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
+            let info = client.tree().stat(name.clone()).await?;
             let first = client.verified_prefix(&info, Cursor::new(copy.clone())).await?;
             copy.truncate(usize::try_from(first).unwrap_or(copy.len()));
             if first < info.size {
@@ -354,7 +355,7 @@ impl CheckedUser<'_> {
     /// Converts the result of looking up a file into an outcome and a message.
     fn found(&self, found: Result<FileInfo, ClientError>) -> Result<(Outcome, String), AnyError> {
         Ok(match found {
-            Ok(info) => (Outcome::Found(self.content(&info)?.0), format!("file {}, {} bytes", info.file, info.size)),
+            Ok(info) => (Outcome::Found(self.content(&info)?.0), format!("file {}, {} bytes", info.inode, info.size)),
             Err(ClientError::NotFound { .. }) => (Outcome::Absent, "not found".to_owned()),
             Err(error) => (Outcome::Unknown, error.to_string()),
         })

@@ -20,7 +20,7 @@ use dfs_client::ClientError;
 use dfs_core::id::{ChunkId, GroupIndex};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{FileTarget, GroupLocations};
+use dfs_core::wire::metadata::GroupLocations;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -94,14 +94,16 @@ pub async fn wait_until_replicated(cluster: &TestCluster, judge: CheckedUser<'_>
 /// Describes a chunk of the file that has too few copies. Returns `None` if there is no such chunk.
 async fn find_missing_copies(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
     let client = judge.user.client();
-    let info = match client.tree().stat(FileTarget::Name(name.clone())).await {
+    let info = match client.tree().stat(name.clone()).await {
         Err(ClientError::NotFound { .. }) => return Ok(None),
         info => info?,
     };
+    // An uploaded file is one blob, unless it is empty.
+    let Some(blob) = info.blob else { return Ok(None) };
     let groups = info.chunk_size.chunk_count(info.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
     let mut next = 0;
     while u64::from(next) < groups {
-        let page = client.tree().locate_page(info.file, info.file, GroupIndex(next)).await?.groups;
+        let page = client.tree().locate_page(info.inode, blob, GroupIndex(next)).await?.groups;
         let slots = |group: &GroupLocations| 0..u32::try_from(group.chunks.len()).unwrap_or(0);
         for (slot, group) in page.iter().flat_map(|group| slots(group).map(move |slot| (slot, group))) {
             let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };

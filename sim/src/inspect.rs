@@ -12,14 +12,14 @@ mod metadata_node;
 mod state_tables;
 mod store_reader;
 
-pub use state_tables::StateTables;
+pub use state_tables::{StateTables, StoredVersion};
 
 use crate::cluster::Member;
 use crate::disk::SimDisk;
 use crate::key_value::ModelStores;
 use crate::verdict::Failure;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, FileId, NodeId, NodeName, Role, StoreId};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId};
 use dfs_core::meta::KnownChunk;
 use dfs_engine::chunk_store::inspect::{RecordKey, StoredRecord, indexed, records, segment_path};
 use dfs_engine::chunk_store::record::Layout;
@@ -130,10 +130,10 @@ pub struct NewestState {
 }
 
 impl NewestState {
-    /// Returns the chunk `index` of a file, as the metadata service reports it.
-    pub fn chunk(&self, file: FileId, index: ChunkIndex) -> Option<&KnownChunk> {
-        let first = ChunkId { blob: BlobId { file, random: 0 }, index: ChunkIndex(0) };
-        let (known, _) = self.chunks.range(first..).next().filter(|(known, _)| known.blob.file == file)?;
+    /// Returns the chunk `index` of a blob, as the metadata service reports it.
+    pub fn chunk(&self, blob: BlobNumber, index: ChunkIndex) -> Option<&KnownChunk> {
+        let first = ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };
+        let (known, _) = self.chunks.range(first..).next().filter(|(known, _)| known.blob.number == blob)?;
         self.chunks.get(&ChunkId { index, ..*known })
     }
 }
@@ -170,12 +170,12 @@ pub fn whole_records(disk: &dyn Disk) -> Result<WholeRecords, Failure> {
     Ok(found.iter().filter_map(|record| Some((record.key, record.whole()?))).collect())
 }
 
-/// Finds an undamaged copy of the chunk `index` of a file on a disk, so that a fault can damage it. Returns the path of
+/// Finds an undamaged copy of the chunk `index` of a blob on a disk, so that a fault can damage it. Returns the path of
 /// the file that contains the copy, and the offset in that file of a byte in the middle of the chunk. `None` if there
 /// is no copy.
-pub fn payload_place(disk: &SimDisk, file: FileId, index: ChunkIndex) -> Result<Option<(String, u64)>, Failure> {
+pub fn payload_place(disk: &SimDisk, blob: BlobNumber, index: ChunkIndex) -> Result<Option<(String, u64)>, Failure> {
     let found = records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
-    let is_wanted = |chunk: ChunkId| (chunk.blob.file, chunk.index) == (file, index);
+    let is_wanted = |chunk: ChunkId| (chunk.blob.number, chunk.index) == (blob, index);
     let whole = found.iter().filter(|record| is_wanted(record.key.chunk) && record.whole().is_some());
     Ok(whole.max_by_key(|record| record.key.epoch).map(|record| {
         let payload = record.position.offset + u64::from(Layout::of(record.length).payload_offset);

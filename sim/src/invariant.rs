@@ -144,14 +144,15 @@ impl Invariants {
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
         let is_used = |node: &NodeId, key: &RecordKey| {
             let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);
-            let copies = state.tables.files.get(&key.chunk.blob.file).map_or(0, |file| file.replication.into());
+            let copies = state.tables.blobs.get(&key.chunk.blob.number).map_or(0, |blob| blob.copies().into());
             known.is_some_and(|known| known.holders.contains(node) && known.holders.len() <= copies)
         };
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
             let records = node.records.values().filter(|record| record.condition != RecordCondition::Dead);
-            let useless = records
-                .filter(|record| !is_used(id, &record.key) && !state.tables.is_quarantined(record.key.chunk.blob.file));
+            let useless = records.filter(|record| {
+                !is_used(id, &record.key) && !state.tables.is_quarantined(record.key.chunk.blob.number)
+            });
             for record in useless.filter(|record| !destroyed.contains(*id, &record.key)) {
                 garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
             }

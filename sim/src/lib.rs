@@ -28,6 +28,7 @@ mod network;
 pub mod offload;
 mod operator;
 mod oracle;
+mod planned_commit;
 mod process;
 pub mod random;
 mod report;

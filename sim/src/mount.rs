@@ -88,7 +88,7 @@ impl<'w> SharedTree<'w> {
     /// The model does not explain the result.
     pub async fn call(&mut self, door: Door, call: Call) -> Verdict {
         let checked = self.call_and_check(door, &call).await;
-        self.settle(checked, &call).await
+        self.settle(checked, door, &call).await
     }
 
     async fn call_and_check(&mut self, door: Door, call: &Call) -> Result<(), Interruption> {
@@ -131,7 +131,7 @@ impl<'w> SharedTree<'w> {
             self.model.check(Door::Client, &read, &Ok(Reply::Bytes(found))).map_err(mismatch)
         };
         let checked = checked.await;
-        self.settle(checked, &calls[0]).await
+        self.settle(checked, Door::Client, &calls[0]).await
     }
 
     /// Lets all doors create a directory at the same time. At most one may succeed.
@@ -144,7 +144,7 @@ impl<'w> SharedTree<'w> {
             results.sort_by_key(Result::is_err);
             results.iter().try_for_each(|result| self.model.check(Door::Client, &calls[0], result).map_err(mismatch))
         });
-        self.settle(checked, &calls[0]).await
+        self.settle(checked, Door::Client, &calls[0]).await
     }
 
     async fn race(&self, calls: &[Call; 3]) -> Result<Vec<Result<Reply, Errno>>, Interruption> {
@@ -175,6 +175,9 @@ impl<'w> SharedTree<'w> {
         for door in Door::ALL {
             self.call(door, Call::ChangeDirectory("/".to_owned())).await?;
             for (path, content) in self.model.everything() {
+                if content.is_some() {
+                    self.call(door, Call::Identify(path.clone())).await?;
+                }
                 self.call(door, if content.is_some() { Call::ReadFile(path) } else { Call::List(path) }).await?;
             }
         }
@@ -202,15 +205,16 @@ impl<'w> SharedTree<'w> {
     }
 
     /// Continues in a new tree if the outcome of `call` is unknown.
-    async fn settle(&mut self, checked: Result<(), Interruption>, call: &Call) -> Verdict {
+    async fn settle(&mut self, checked: Result<(), Interruption>, door: Door, call: &Call) -> Verdict {
         match checked {
             Ok(()) => return Ok(()),
             Err(Interruption::Failed(error)) => return Err(error),
             Err(Interruption::Unknown) => {}
         }
         let old = root(self.abandoned)?;
-        self.kept
-            .extend(self.model.untouched_by(call).into_iter().map(|(path, bytes)| (format!("{old}{path}"), bytes)));
+        self.kept.extend(
+            self.model.untouched_by(door, call).into_iter().map(|(path, bytes)| (format!("{old}{path}"), bytes)),
+        );
         (self.model, self.abandoned) = (Model::new(), self.abandoned + 1);
         loop {
             match Doors::start(self.users.map(|user| user.user), root(self.abandoned)?).await {

@@ -12,7 +12,7 @@ use dfs_client::{Client, ClientError, FileName};
 use dfs_core::health::Problem;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::BalanceState;
-use dfs_core::wire::metadata::{FileTarget, NodeMode};
+use dfs_core::wire::metadata::NodeMode;
 use dfs_nodes::RecoverySource;
 use std::io::IoSlice;
 use std::time::Duration;
@@ -54,14 +54,14 @@ pub async fn recover_older_metadata(
         cluster.inject(Fault::new(FaultKind::Stop, survivor)).await?;
     }
     client.put(&lost, &content[..]).await?;
-    client.tree().delete(FileTarget::Name(file.name)).await?;
+    client.tree().delete(file.name, None).await?;
 
     replace_metadata(cluster, judge, survivor, backup.as_deref(), &stored).await?;
 
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
     match (client.get(&deleted).await.map(|read| read == content), client.get(&lost).await.map(drop)) {
         (Ok(true), Err(ClientError::NotFound { .. })) => {
-            Ok(client.tree().make_directory(FileName::new(lost)?, file.attributes).await?)
+            Ok(client.tree().make_directory(FileName::new(lost)?, file.attributes).await.map(drop)?)
         }
         read => Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{deleted} and {lost}: {read:?}")).into()),
     }

@@ -8,10 +8,10 @@
 //! write promises nothing: the file may exist or not.
 
 use crate::content::Content;
-use dfs_core::id::FileId;
+use dfs_core::id::BlobNumber;
 use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileAttributes, FileInfo};
+use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileType};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ pub type ContentId = u64;
 /// A file that must exist: its upload was acknowledged, and no later request may have removed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcknowledgedFile {
-    pub file: FileId,
+    /// The blob that has its bytes; absent if it is empty.
+    pub blob: Option<BlobNumber>,
     pub name: FileName,
     pub content: ContentId,
     pub chunks: u32,
@@ -88,15 +89,17 @@ fn attributes_of(id: ContentId) -> FileAttributes {
     FileAttributes {
         owner: None,
         modified: FileTime(id.cast_signed()),
-        mode: u32::try_from(id % 512).ok().map(Into::into),
-        is_link: id.is_multiple_of(2),
+        accessed: id.is_multiple_of(3).then_some(FileTime(-id.cast_signed())),
+        // An odd factor spreads the first ids over all twelve bits.
+        mode: u32::try_from(id.wrapping_mul(1_237) % 4_096).ok().map(Into::into),
+        file_type: if id.is_multiple_of(2) { FileType::Symlink } else { FileType::Regular },
     }
 }
 
 impl AcknowledgedFile {
     pub fn of(content: ContentId, info: &FileInfo) -> AcknowledgedFile {
         AcknowledgedFile {
-            file: info.file,
+            blob: info.blob,
             name: info.name.clone(),
             content,
             chunks: u32::try_from(info.chunk_size.chunk_count(info.size)).unwrap_or(u32::MAX),
@@ -225,9 +228,9 @@ impl Oracle {
     pub fn content_of(&self, info: &FileInfo) -> Result<(ContentId, Content), String> {
         let id = info.attributes.modified.0.cast_unsigned();
         match self.0.borrow().contents.get(&id) {
-            None => Err(format!("{} exists as file {}, but no user uploaded it", info.name, info.file)),
+            None => Err(format!("{} exists as file {}, but no user uploaded it", info.name, info.inode)),
             Some((names, _)) if !names.contains(&info.name) => {
-                Err(format!("file {} is named {}, but no user gave it that name", info.file, info.name))
+                Err(format!("file {} is named {}, but no user gave it that name", info.inode, info.name))
             }
             Some((_, content)) if content.length != info.size => {
                 Err(format!("{} has {} bytes instead of {}", info.name, info.size, content.length))
@@ -272,6 +275,7 @@ impl Oracle {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dfs_core::id::{CommitNumber, InodeId};
     use dfs_core::unit::ChunkSize;
 
     fn name(text: &str) -> FileName {
@@ -281,9 +285,12 @@ mod tests {
     fn info(attempt: &UploadAttempt, file: u64) -> FileInfo {
         FileInfo {
             extended: Default::default(),
-            lineage: Default::default(),
             stored_bytes: 0,
-            file: FileId(file),
+            inode: InodeId(file),
+            commit: CommitNumber(file),
+            changed: FileTime(0),
+            links: 1,
+            blob: Some(BlobNumber(file)),
             name: attempt.name.clone(),
             size: attempt.content.length,
             chunk_size: ChunkSize::default(),

@@ -7,13 +7,15 @@ use crate::checked_user::{CHUNK_BYTES, CheckedUser};
 use crate::cluster::{Member, NodeName, User};
 use crate::content::Content;
 use crate::fault::{Fault, FaultKind};
+use crate::planned_commit::PlannedCommit;
 use crate::test_cluster::TestCluster;
 use crate::verdict::{AnyError, Failure, Verdict};
-use dfs_client::{ChunkSize, Client, ClientError, ErrorKind, FileName, FileTarget, Replace, UploadRequest, WallTime};
-use dfs_core::id::FileId;
+use dfs_client::{
+    ChunkSize, Client, ClientError, ErrorKind, FileName, Replace, Revision, StageRequest, UploadRequest, WallTime,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
-use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, EditedRange, ListDeleted};
+use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, Expect, ListDeleted, MoveName};
 use futures_util::future::{FutureExt, LocalBoxFuture, MaybeDone, join_all, maybe_done};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -48,8 +50,8 @@ enum RequestKind {
 /// What a request changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Observation {
-    /// The version that has the name, and its size.
-    File(Option<(FileId, u64)>),
+    /// The revision that has the name, and its size.
+    File(Option<(Revision, u64)>),
     Setting(u64),
 }
 
@@ -87,17 +89,14 @@ impl<'w> Sleeper<'w> {
         write(client, &source, SMALL_BYTES, Replace::Any).await?;
         for (number, (kind, lead_ms)) in uploads.chain(others).enumerate() {
             let name = FileName::new(format!("sleeper/{number}"))?;
-            // `Undelete` restores the first of these versions.
+            // `Undelete` restores the first of these files.
             for _ in 0..=u8::from(kind == Undelete) {
                 write(client, &name, SMALL_BYTES, Replace::Any).await?;
             }
             prepared.push((kind, lead_ms, observe(client, kind, &name).await?, name));
         }
         // The client connects and learns the cluster time now, so that each request is the next thing that it sends.
-        user.client()
-            .tree()
-            .copy(FileTarget::Name(source.clone()), FileName::new("sleeper/first")?, Replace::Any)
-            .await?;
+        user.client().tree().copy(source.clone(), FileName::new("sleeper/first")?, Replace::Any).await?;
         let before: Vec<Observation> = prepared.iter().map(|(_, _, before, _)| *before).collect();
         let lost = Instant::now() + PREPARATION;
         let start = |(kind, lead_ms, _, name): (RequestKind, u64, _, FileName)| {
@@ -183,25 +182,27 @@ async fn send(
     match kind {
         RequestKind::Upload(bytes, replace) => is_due.then(|()| write(client, &name, bytes, replace)).await,
         RequestKind::Edit(size) => {
-            let staged = client.stage(Content::new(0, size).source(), upload_request(&name, Replace::Edit)).await?;
-            let ranges = vec![EditedRange { span: (0..size).into(), is_hole: false }];
-            let (attributes, target) = (AttributeChange::default(), EditTarget::Name(name, Replace::Append));
-            is_due.await;
-            client.commit_edit(&staged, Edit { base: None, ranges, size, attributes, target }).await.map(drop)
+            let request = upload_request(&name, Replace::Append);
+            let staged = client.stage(Content::new(0, size).source(), StageRequest::from(&request)).await?;
+            let target = CommitTarget::Path(name.into(), request.attributes.into());
+            let commit = Commit { mode: CommitMode::Append, ..Commit::whole(target, Expect::Any, size) };
+            is_due.then(|()| PlannedCommit { commit, staged }.send(client)).await.map(drop)
         }
         RequestKind::Copy => {
-            is_due.then(|()| client.tree().copy(FileTarget::Name(source), name, Replace::Any)).await.map(drop)
+            let source = client.tree().stat(source).await?;
+            is_due.then(|()| client.tree().copy_revision(&source, name, Replace::Any)).await.map(drop)
         }
-        RequestKind::Delete => is_due.then(|()| client.tree().delete(FileTarget::Name(name))).await.map(drop),
+        RequestKind::Delete => is_due.then(|()| client.tree().delete(name, None)).await.map(drop),
         RequestKind::Move => {
-            let to = FileName::new(format!("{name}-moved"))?;
-            is_due.then(|()| client.tree().rename(name, to, true)).await.map(drop)
+            let to = FileName::new(format!("{name}-moved"))?.into();
+            let request = MoveName { from: name.into(), to, replaces: true, expected: None };
+            is_due.then(|()| client.tree().rename(request)).await.map(drop)
         }
         RequestKind::Undelete => {
             let request = ListDeleted { prefix: name.to_string(), whole_name: true, after: None, limit: 1 };
             let removed = client.tree().list_deleted_page(&request).await?.files.pop();
-            let removed = FileTarget::Id(removed.ok_or(ClientError::Refused(Refusal::NotFound))?.info.file);
-            is_due.then(|()| client.tree().copy(removed, name, Replace::Any)).await.map(drop)
+            let removed = removed.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
+            is_due.then(|()| client.tree().link(removed, name, true)).await.map(drop)
         }
         RequestKind::Settings => {
             let other = client.admin().settings().await?.get(SETTING) % 100 + 1;
@@ -214,9 +215,9 @@ async fn observe(client: &Client, kind: RequestKind, name: &FileName) -> Result<
     if kind == RequestKind::Settings {
         return Ok(Observation::Setting(client.admin().settings().await?.get(SETTING)));
     }
-    match client.tree().stat(FileTarget::Name(name.clone())).await {
+    match client.tree().stat(name.clone()).await {
         Err(ClientError::NotFound { .. }) => Ok(Observation::File(None)),
-        found => found.map(|info| Observation::File(Some((info.file, info.size)))),
+        found => found.map(|info| Observation::File(Some((info.revision(), info.size)))),
     }
 }
 

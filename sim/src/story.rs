@@ -37,7 +37,7 @@ use crate::inspect::InspectionDepth;
 use crate::scenario::alive_tasks;
 use crate::stage::Stage;
 use crate::test_cluster::TestCluster;
-use crate::verdict::{Failure, Verdict};
+use crate::verdict::Verdict;
 use crate::world::SimWorld;
 use dfs_core::settings::ClusterSettings;
 use futures_util::future::{FutureExt, LocalBoxFuture};
@@ -55,8 +55,6 @@ pub struct Story {
     large_chunks: bool,
     nodes_per_host: u64,
     known_metadata: &'static [&'static [u64]],
-    /// The promise that the story breaks because of a known bug.
-    broken_promise: Option<&'static str>,
     script: Box<Script>,
 }
 
@@ -70,7 +68,6 @@ fn story(name: &'static str, metadata: u64, storage: u64, script: impl AsyncFn(&
         large_chunks: false,
         nodes_per_host: 1,
         known_metadata: &[],
-        broken_promise: None,
         script: Box::new(move |stage| async move { script(stage).await }.boxed_local()),
     }
 }
@@ -137,11 +134,6 @@ impl Story {
         Story { sentence, ..self }
     }
 
-    /// Marks a story that shows a known bug. It succeeds only if it breaks this promise, so the fix has to remove the mark.
-    fn known_to_break(self, promise: &'static str) -> Story {
-        Story { broken_promise: Some(promise), ..self }
-    }
-
     /// Lets the story begin before all nodes have joined the cluster.
     fn begins_at_once(self) -> Story {
         Story { begins_at_once: true, ..self }
@@ -202,13 +194,7 @@ impl Story {
         }
         let cluster = Mutex::new(cluster);
         let stage = Stage::new(&cluster, &works);
-        match (stage.run((self.script)(&stage)).await, self.broken_promise) {
-            (Err(error), Some(promise)) if Failure::of(&error).promise == promise => {
-                shared.trace.record("known-bug", format_args!("{}", Failure::of(&error).detail));
-            }
-            (Ok(()), Some(promise)) => return Err(Failure::correctness(promise, "the known bug does not show").into()),
-            (played, _) => played?,
-        }
+        stage.run((self.script)(&stage)).await?;
         drop(stage);
         let mut cluster = cluster.into_inner();
         cluster.recover_all().await?;

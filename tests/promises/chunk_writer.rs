@@ -4,17 +4,17 @@ use crate::cluster::Cluster;
 use crate::peer::{TestPeer, deadline, destination};
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{ChunkIndex, FileId, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, NodeId, Role, UploadNonce};
 use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::name::FileName;
-use dfs_core::time::WallTime;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{
     ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk, WriteReply,
     WriteTrailer,
 };
 use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkReport, CommitFile, CreateFile, GroupPlacement, GroupReport, LocateGroups, Replace,
+    AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport, LocateGroups, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -29,7 +29,8 @@ pub struct ChunkWriter {
     pub storage: Destination,
     pub placement: GroupPlacement,
     metadata: Destination,
-    file: FileId,
+    name: FileName,
+    blob: BlobNumber,
     nonce: UploadNonce,
 }
 
@@ -46,20 +47,20 @@ impl ChunkWriter {
         let peer = TestPeer::new(cluster, Role::Client, name);
         let (metadata, storage) = (destination(cluster, &cluster.leader()), destination(cluster, "storage-1"));
         let nonce = UploadNonce(u128::from(upload) << 64);
-        let create = CreateFile {
+        let name = FileName::new(format!("chunks/{upload}")).unwrap();
+        let create = CreateBlob {
             nonce,
-            name: FileName::new(format!("chunks/{upload}")).unwrap(),
+            target: UploadTarget::Create(name.clone().into()),
             chunk_size: ChunkSize::try_from(CHUNK_BYTES_MAX).unwrap(),
             replication: Some(1),
             size_hint: None,
-            attributes: WallTime(1).into(),
-            replace: Replace::Never,
+            source_time: None,
         };
         let created = peer.call(&metadata, &create).await.expect("an upload");
-        let (file, first) = (created.file, created.first_group.expect("a placement"));
+        let (blob, first) = (created.blob, created.first_group.expect("a placement"));
         // Excludes the other nodes, so that the leader chooses this one.
         let allocate = AllocateGroup {
-            file,
+            blob,
             nonce,
             group: first.group,
             epoch: first.epoch.next(),
@@ -68,7 +69,7 @@ impl ChunkWriter {
         };
         let placement = peer.call(&metadata, &allocate).await.expect("a placement");
         assert_eq!(placement.nodes.iter().map(|assigned| Some(assigned.node)).collect::<Vec<_>>(), [storage.node]);
-        ChunkWriter { peer, storage, placement, metadata, file, nonce }
+        ChunkWriter { peer, storage, placement, metadata, name, blob, nonce }
     }
 
     /// Returns the request to write a chunk of `length` bytes.
@@ -126,9 +127,10 @@ impl ChunkWriter {
         let ChunkWritten { checksum, holders, proofs } = written;
         let chunk = ChunkReport { index, length, checksum, holders, proofs };
         let reports = vec![GroupReport { group: GroupIndex(0), epoch: self.placement.epoch, chunks: vec![chunk] }];
-        let commit = CommitFile { edit: None, file: self.file, nonce: self.nonce, size: length.into(), reports };
-        self.peer.call(&self.metadata, &commit).await.expect("a file");
-        let locate = LocateGroups { file: self.file, content: self.file, first: GroupIndex(0), limit: 1 };
+        let upload = FinishedUpload { blob: self.blob, nonce: self.nonce, size: length.into(), reports };
+        let file =
+            self.peer.create(&self.metadata, self.name.clone(), upload.size, Some(UploadedBytes::Open(upload))).await;
+        let locate = LocateGroups { inode: file.inode, blob: self.blob, first: GroupIndex(0), limit: 1 };
         let page = self.peer.call(&self.metadata, &locate).await.expect("its location");
         let (chunk, epoch) = (self.write_request(0, 1).chunk(), self.placement.epoch);
         ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token: page.tokens[0] }

@@ -1,4 +1,4 @@
-//! Tests appends and copies.
+//! Tests appends, copies and the trash.
 
 use crate::cluster::{Cluster, CommandResult, bytes};
 use std::process::Stdio;
@@ -94,13 +94,14 @@ fn deleted_and_replaced_files_can_be_restored() {
     let listed = cluster.json(&["list", "--deleted", "--prefix", "a86/"]);
     let shown =
         |file: &serde_json::Value| [&file["name"], &file["reason"]].map(|text| text.as_str().unwrap()).join(" ");
-    let listed: Vec<_> = listed["deleted_files"].as_array().unwrap().iter().map(shown).collect();
+    let files = listed["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+    let listed: Vec<_> = files.map(shown).collect();
     assert_eq!(listed, ["a86/a deleted", "a86/d/b deleted", "a86/d/b replaced"]);
 
     cluster.run(&["undelete", "-n", "a86/a"]).succeeds();
     assert!(cluster.get("a86/a") == content);
     let result = cluster.run(&["undelete", "-r", "a86/"]).succeeds();
-    assert!(result.stderr.contains("restored 1 file (6 B); skipped 1 file"), "{}", result.stderr);
+    assert!(result.stderr.contains("restored 1 file (6 B)"), "{}", result.stderr);
     assert_eq!(cluster.names("a86/"), ["a86/a", "a86/d/b"]);
     assert_eq!(cluster.get("a86/d/b"), b"second");
 
@@ -108,10 +109,38 @@ fn deleted_and_replaced_files_can_be_restored() {
     cluster.run(&["undelete", "--id", &first]).fails(4, "a86/d/b already exists");
     cluster.run(&["undelete", "--id", &first, "--to", "a86/old"]).succeeds();
     assert_eq!(cluster.get("a86/old"), b"first");
-    cluster.run(&["undelete", "--id", &first, "--overwrite"]).succeeds();
+    assert_eq!(cluster.json(&["stat", "-n", "a86/old"])["id"].to_string(), first, "it keeps its inode");
+    cluster.run(&["undelete", "--id", &first, "--to", "a86/d/b", "--overwrite"]).succeeds();
     assert_eq!(cluster.get("a86/d/b"), b"first");
     cluster.run(&["undelete", "-n", "a86/d/b", "--overwrite"]).succeeds();
     assert_eq!(cluster.get("a86/d/b"), b"second", "an undelete can be undone");
     cluster.run(&["undelete", "-n", "a86/unknown"]).fails(3, "a86/unknown");
     cluster.run(&["undelete", "-r", "a86/unknown"]).fails(3, "a86/unknown");
+}
+
+/// Tests promise A112 (`docs/PROMISES.md`). The space is freed later, which this test does not wait for.
+#[test]
+fn purged_files_cannot_be_restored() {
+    let cluster = Cluster::start(1, 1);
+    for name in ["a", "ab", "d/1", "d/e/2", "dx", "kept"] {
+        cluster.put(name, b"content");
+    }
+    for prefix in ["a", "d"] {
+        cluster.run(&["delete", "-r", prefix, "--yes"]).succeeds();
+    }
+    let trash = || -> Vec<String> {
+        let listed = cluster.json(&["list", "--deleted"]);
+        let files = listed["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+        files.map(|file| file["name"].as_str().unwrap().to_owned()).collect()
+    };
+    cluster.run(&["purge", "--all"]).fails(2, "cannot ask for confirmation");
+    cluster.run(&["purge", "kept", "--yes"]).fails(3, "no deleted file named kept");
+    assert_eq!(cluster.json(&["purge", "a", "--yes"]), serde_json::json!({ "files": 1, "file_bytes": 7 }));
+    cluster.run(&["undelete", "-n", "a"]).fails(3, "no such file");
+    assert_eq!(cluster.json(&["purge", "-r", "d", "--yes"])["files"], 2);
+    assert_eq!(trash(), ["ab", "dx"]);
+    cluster.run(&["undelete", "-n", "ab"]).succeeds();
+    cluster.run(&["purge", "--all", "--yes"]).succeeds();
+    assert!(trash().is_empty());
+    assert_eq!(["ab", "kept"].map(|name| cluster.get(name)), [b"content"; 2]);
 }

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, bytes, wait_until};
 use crate::peer::{TestPeer, deadline, destination};
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, NodeId, Role};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
 use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
@@ -132,7 +132,7 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     let read = owner.store(&content).await;
 
     let own = &stranger.placement;
-    let next = BlobId { file: FileId(own.blob.file.0 + 1), random: 0 };
+    let next = BlobId { number: BlobNumber(own.blob.number.0 + 1), random: 0 };
     let victim = NodeAddress { node: NodeId(9), address: ([127, 0, 0, 1], 9).into() };
     let (nodes, tokens) = (vec![own.nodes[0], victim], vec![own.tokens[0]; 2]);
     for placement in [
@@ -196,7 +196,7 @@ async fn a_client_cannot_act_as_a_storage_node() {
     let cluster = Cluster::shared();
     let peer = TestPeer::new(&cluster, Role::Client, "impostor");
     let storage = destination(&cluster, "storage-1");
-    let chunk = ChunkId { blob: BlobId { file: FileId(1_000_001), random: 1 }, index: ChunkIndex(0) };
+    let chunk = ChunkId { blob: BlobId { number: BlobNumber(1_000_001), random: 1 }, index: ChunkIndex(0) };
     let token = Token { expires: ClusterTime(u64::MAX), mac: [0; 16] };
     let permit = CopyPermit::Order { checksum: ChunkSums::of(&[0; 10]).checksum(), token };
     let request = WriteReplica { chunk, epoch: Epoch::FIRST, length: 10, permit };

@@ -35,7 +35,7 @@ fn files_of_every_boundary_size_come_back_identical() {
         assert!(cluster.get(&name) == content, "{size} bytes come back as they were");
         let stat = cluster.json(&["stat", "--name", &name]);
         assert_eq!(stat["chunks"], size.div_ceil(chunk), "no empty tail chunk: {stat}");
-        assert_eq!(stat["chunk_size_bytes"], chunk, "{stat}");
+        assert!(size == 0 || stat["chunk_size_bytes"] == chunk, "{stat}");
     }
 }
 
@@ -172,7 +172,7 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
         cluster.run(&[&arguments, more].concat())
     };
     again(&[]).succeeds();
-    again(&[]).fails(4, "it is already uploaded: file");
+    again(&[]).fails(4, "it is already uploaded: inode");
     again(&["--checksum"]).fails(4, "has the same bytes");
     again(&["--overwrite"]).succeeds();
     cluster.upload(&file, "a06/name/below").fails(4, "a06/name/below");

@@ -4,12 +4,10 @@ use crate::chunk_writer::ChunkWriter;
 use crate::cluster::{Cluster, bytes, wait_until};
 use crate::metrics::{metrics, value};
 use crate::peer::{TestPeer, destination};
-use dfs_core::id::{Role, UploadNonce};
+use dfs_core::id::Role;
 use dfs_core::name::FileName;
-use dfs_core::time::WallTime;
-use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{CommitFile, CreateFile, ListFiles, Replace, WhoLeads};
+use dfs_core::wire::metadata::{ListFiles, WhoLeads};
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::sync::Arc;
@@ -46,21 +44,7 @@ async fn create_files(cluster: &Cluster) {
         let creator = creator.clone();
         creating.spawn(async move {
             let name = format!("names/{number:06}-{}", "x".repeat(200));
-            let nonce = UploadNonce(u128::from(number) + 1);
-            let create = CreateFile {
-                nonce,
-                name: FileName::new(&name).unwrap(),
-                chunk_size: ChunkSize::default(),
-                replication: None,
-                size_hint: Some(0),
-                attributes: WallTime(1).into(),
-                replace: Replace::Never,
-            };
-            let file = creator.call(&metadata, &create).await.expect("an upload").file;
-            creator
-                .call(&metadata, &CommitFile { edit: None, file, nonce, size: 0, reports: Vec::new() })
-                .await
-                .expect("a file");
+            creator.create(&metadata, FileName::new(&name).unwrap(), 0, None).await;
         });
     }
     while let Some(made) = creating.join_next().await {

@@ -1,4 +1,4 @@
-//! Promises 102 to 106: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
+//! Promises 102 to 106 and 111: the cluster as a directory, with the real kernel. `docs/MOUNT.md` names the test of each line.
 
 /// Ends a test, and says why, if this machine cannot mount or lacks one of these programs.
 macro_rules! needs {
@@ -11,6 +11,7 @@ macro_rules! needs {
 
 mod commands;
 mod faults;
+mod identity;
 mod model;
 mod programs;
 mod semantics;
@@ -29,9 +30,11 @@ use tempfile::TempDir;
 const MIB: usize = 1 << 20;
 
 /// Shell functions: `is TEXT COMMAND...` checks the output of a command, and `fails TEXT COMMAND...` its error.
+/// `soon COMMAND...` waits until a command succeeds.
 const CHECKS: &str = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 is() { local got; got=$("${@:2}"); [[ $got == "$1" ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
 fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
+soon() { local end=$((SECONDS + 20)); until "$@"; do ((SECONDS < end)) || { echo "never: $*" >&2; exit 1; }; sleep 0.1; done; }
 "#;
 
 fn is_skipped(programs: &[&str]) -> bool {
@@ -125,6 +128,12 @@ impl Mounted {
     #[track_caller]
     fn run(&self, script: &str) {
         ended(self.shell(script).spawn().unwrap()).succeeds();
+    }
+
+    /// Runs a script in the mounted directory. It knows another mount as `$OTHER`.
+    #[track_caller]
+    fn run_with(&self, other: &Mounted, script: &str) {
+        ended(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
     }
 
     /// Starts a program that writes a file and keeps it open until it is waited for. A file of this process would be stored

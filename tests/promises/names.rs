@@ -14,7 +14,7 @@ fn files_and_directories_can_be_moved() {
     let id = cluster.json(&["stat", "--name", "a11/x"])["id"].to_string();
     let rename = |from: &str, to: &str| cluster.run(&["move", "--from", from, "--to", to]);
     rename("a11/x", "a11/y/z").succeeds();
-    assert_eq!(cluster.json(&["stat", "--name", "a11/y/z"])["id"].to_string(), id, "it is the same version");
+    assert_eq!(cluster.json(&["stat", "--name", "a11/y/z"])["id"].to_string(), id, "it is the same inode");
     rename("a11/d", "a11/p/q").succeeds();
     assert_eq!(cluster.names("a11/"), ["a11/p/q/1", "a11/p/q/e/2", "a11/p/q/e/f/3", "a11/y/z"]);
     assert_eq!(cluster.get("a11/p/q/e/f/3"), b"three");
@@ -23,7 +23,7 @@ fn files_and_directories_can_be_moved() {
     rename("a11/none", "a11/n").fails(3, "a11/none");
     rename("a11/d", "a11/y/z").fails(4, "a11/y/z already exists");
     rename("a11/d", "a11/p").fails(4, "a11/p already exists");
-    rename("a11/p", "a11/p/q/r").fails(4, "below a11/p itself");
+    rename("a11/p", "a11/p/q/r").fails(6, "cannot be moved into itself");
     rename("a11/p", "a11/d/e").fails(4, "below a file");
     let long = format!("{0}/{0}/{0}/{0}", "n".repeat(254));
     rename("a11/p", &long).fails(6, "exceed 1024 bytes");
@@ -85,7 +85,7 @@ fn only_list_all_shows_open_uploads() {
     wait_until("the upload is open", || open()["open_uploads"][0]["name"] == "open/upload");
     let listed = open();
     let upload = &listed["open_uploads"][0];
-    assert!(upload["size_bytes"].is_null() && upload["id"].is_u64() && upload["idle_ms"].is_u64(), "{listed}");
+    assert!(upload["size_bytes"].is_null() && upload["blob"].is_u64() && upload["idle_ms"].is_u64(), "{listed}");
     assert_eq!((&listed["entries"], &listed["more_open_uploads"]), (&serde_json::json!([]), &false.into()));
     assert!(cluster.names("open/").is_empty(), "it is no file");
     assert!(cluster.run(&["list", "--all", "--prefix", "open/"]).succeeds().stdout.contains("OPEN UPLOAD"));

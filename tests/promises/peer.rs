@@ -1,13 +1,19 @@
 //! A test client that sends single requests to nodes, with a valid certificate for any role.
 
 use crate::cluster::{Cluster, CommandResult, executable};
-use dfs_core::id::{NodeId, Role};
+use dfs_core::id::{NodeId, OperationId, RequestId, Role};
+use dfs_core::name::FileName;
+use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{
+    Commit, CommitTarget, Expect, FileAttributes, FileInfo, RequestKey, ShowTime, UploadedBytes,
+};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::World;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,6 +36,17 @@ impl TestPeer {
     /// Sends a request and waits for the reply. Uses the connection for small requests, not the one for file data.
     pub async fn call<R: Request>(&self, to: &Destination, request: &R) -> Result<R::Reply, CallError> {
         self.peers.call(to, ConnectionClass::Control, request, deadline()).await
+    }
+
+    /// Commits a new file of `size` bytes. An empty one needs no upload.
+    pub async fn create(&self, to: &Destination, name: FileName, size: u64, upload: Option<UploadedBytes>) -> FileInfo {
+        static REQUESTS: AtomicU64 = AtomicU64::new(1);
+        let (number, time) = (REQUESTS.fetch_add(1, Ordering::Relaxed), FileTime(1));
+        let first_tried = self.call(to, &ShowTime {}).await.expect("the time");
+        let key = RequestKey { id: RequestId(number.into()), first_tried, time, operation: OperationId(number) };
+        let target = CommitTarget::Path(name.into(), FileAttributes::from(time).into());
+        let commit = Commit { upload, ..Commit::whole(target, Expect::Absent, size) };
+        self.call(to, &key.of(commit)).await.expect("a file").file
     }
 }
 

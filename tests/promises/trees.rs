@@ -1,14 +1,17 @@
 //! Tests uploads and downloads of whole directories.
 
 use crate::cluster::{Cluster, CommandResult, bytes, signal};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::Signal;
 use std::fs::Permissions;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const FILES: usize = 120;
+/// The cluster refuses names with control characters.
+const BAD_NAME: &str = "bad\tname";
 
 /// Creates small files in several directories, and one larger file that has several chunks.
 fn create_tree(root: &Path) {
@@ -55,11 +58,11 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
     // Upload again, with a new file, a changed one, and one that cannot be uploaded.
     std::fs::write(root.join("d1/new"), b"new").unwrap();
     std::fs::write(root.join("d2/f2"), b"changed").unwrap();
-    let _socket = std::os::unix::net::UnixListener::bind(root.join("socket")).unwrap();
+    std::fs::write(root.join(BAD_NAME), b"").unwrap();
     let result = upload(&cluster, &root, &["--json"]);
     // The failures have different exit codes, so the command uses exit code 1.
     assert_eq!(result.code, 1, "{}", result.stderr);
-    for named in ["socket: it is a socket", "d2/f2: tree/of/d2/f2 already exists"] {
+    for named in ["control character", "d2/f2: tree/of/d2/f2 already exists"] {
         assert!(result.stderr.contains(named), "{named:?} is not in\n{}", result.stderr);
     }
     let lines = json_lines(&result);
@@ -159,6 +162,7 @@ fn permissions_and_modification_times_are_restored() {
             std::fs::File::open(copy.join("script")).unwrap().set_modified(since_1970(5, 0)).unwrap();
         }
     }
+    assert_eq!(attributes(&download("privileged", &["--privileged"]).join("special")).0, 0o4775);
     let plain = download("plain", &["--no-preserve"]);
     let (mode, modified) = attributes(&plain.join("script"));
     assert!(mode & 0o111 == 0 && modified > files[0].2, "{mode:o} {modified:?}");
@@ -236,6 +240,41 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
     assert_eq!(level["entries"].as_array().unwrap().len(), 1, "{level}");
 }
 
+/// Tests promise A111 (`docs/PROMISES.md`).
+#[test]
+fn hard_links_and_special_files_come_back_the_same() {
+    let cluster = Cluster::shared();
+    let scratch = cluster.scratch();
+    let (root, copy) = (scratch.path().join("tree"), scratch.path().join("copy"));
+    let names = ["a", "b", "d/c"];
+    std::fs::create_dir_all(root.join("d")).unwrap();
+    std::fs::write(root.join("a"), "old").unwrap();
+    names[1..].iter().for_each(|name| std::fs::hard_link(root.join("a"), root.join(name)).unwrap());
+    for (name, file_type) in [("pipe", FileType::Fifo), ("socket", FileType::Socket)] {
+        mknodat(CWD, root.join(name), file_type, Mode::RUSR | Mode::WUSR, 0).unwrap();
+    }
+    // Returns the inode number and the link count of each name.
+    let stored = || {
+        let files = names.map(|name| cluster.json(&["stat", "-n", &format!("tree/linked/{name}")]));
+        files.map(|file| (file["id"].as_u64().unwrap(), file["links"].as_u64().unwrap()))
+    };
+    cluster.run(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/linked"]).succeeds();
+    let inode = stored()[0].0;
+    assert_eq!(stored(), [(inode, 3); 3]);
+
+    cluster.run(&["download", "-r", "tree/linked", "-o", copy.to_str().unwrap()]).succeeds();
+    let local = |name| copy.join(name).metadata().unwrap();
+    assert_eq!(names.map(local).map(|file| (file.ino(), file.nlink())), [(local("a").ino(), 3); 3]);
+    assert!(local("pipe").file_type().is_fifo() && local("socket").file_type().is_socket());
+    assert_eq!(attributes_below(&copy), attributes_below(&root));
+
+    let new = scratch.path().join("new");
+    std::fs::write(&new, "new").unwrap();
+    cluster.run(&["upload", "-f", new.to_str().unwrap(), "-n", "tree/linked/a", "--overwrite"]).succeeds();
+    assert_eq!(stored()[1..], [(inode, 2); 2]);
+    assert_eq!(names.map(|name| cluster.get(&format!("tree/linked/{name}"))), [b"new", b"old", b"old"]);
+}
+
 /// If the reader of the `--json` output closes the pipe, the transfer continues, and failures still change the exit
 /// code.
 #[test]
@@ -253,7 +292,7 @@ fn closed_output_does_not_stop_the_transfer_of_a_directory() {
     let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]).succeeds();
     assert_eq!(result.stderr, "");
     assert_eq!(cluster.names("tree/unheard/").len(), FILES + 1);
-    let _socket = std::os::unix::net::UnixListener::bind(root.join("socket")).unwrap();
+    std::fs::write(root.join(BAD_NAME), b"").unwrap();
     let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]);
     assert_eq!(result.code, 8, "{}", result.stderr);
     assert!(result.stderr.contains("1 of 122 files were not uploaded"), "{}", result.stderr);

@@ -12,6 +12,7 @@
 //! dissertation on Raft). This makes reads linearizable. The leader also chooses the storage nodes for new chunks,
 //! because only the leader knows which nodes are healthy.
 
+mod commit;
 mod forward;
 mod location;
 mod operation;
@@ -28,15 +29,16 @@ use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::Seat;
 use dfs_core::id::Role;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
-use dfs_core::meta::{self, Caller};
+use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, CommitFile, CopyFile, CountCopies, CreateFile,
-    DeleteFile, DeleteFiles, DiscardUnknown, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted,
-    ListEvents, ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory,
-    MoveName, NodeHistory, Once, OpenFile, PrepareFile, ReadBackup, RemoveDirectory, RemoveMetadataNode, ResumeUpload,
-    SetAttributes, SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime, StatFile, StoreFile, WhoLeads,
+    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, Commit, CountCopies, CreateBlob, DeleteFile,
+    DeleteFiles, DiscardUnknown, ExplainChunks, FindEntry, FindReceipts, ForwardRequest, ListDeleted, ListEvents,
+    ListExtents, ListFiles, ListLevel, ListNodes, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MakeLink,
+    MoveName, NodeHistory, Once, OpenFile, PrepareBlob, Purge, ReadBackup, RemoveDirectory, RemoveMetadataNode,
+    ReserveInodes, ResumeUpload, SetAttributes, SetNodeMode, SetReplication, ShowReplication, ShowSettings, ShowTime,
+    StatFile, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::raft::RaftHandle;
@@ -92,7 +94,7 @@ pub struct NamespaceArguments {
     pub freed: FreedSpace,
     /// The source of random numbers for the choice of storage nodes.
     pub entropy: Entropy,
-    /// Ids of file versions for small files.
+    /// Blob numbers for small files.
     pub ids: IdPool,
     /// Records decisions for operators.
     pub events: EventLog,
@@ -135,13 +137,12 @@ impl NamespaceArguments {
             return drop(inbound.exchange.refuse(refusal).await);
         }
         match inbound.method {
-            CreateFile::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
+            CreateBlob::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
             AllocateGroup::METHOD => {
                 respond(inbound, |request, deadline| self.allocate(request, client, deadline)).await;
             }
-            CommitFile::METHOD => respond(inbound, |request: CommitFile, _| self.commit(request, client)).await,
-            PrepareFile::METHOD => respond(inbound, |request, deadline| self.prepare(request, client, deadline)).await,
-            StoreFile::METHOD => respond(inbound, |request, _| self.store(request, client)).await,
+            Once::<Commit>::METHOD => respond(inbound, |request, _| self.commit(request, client)).await,
+            PrepareBlob::METHOD => respond(inbound, |request, deadline| self.prepare(request, client, deadline)).await,
             ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request, client)).await,
             LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
             StatFile::METHOD => {
@@ -165,29 +166,18 @@ impl NamespaceArguments {
             }
             LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client.name())).await,
             OpenFile::METHOD => respond(inbound, |request, _| self.open(request, client.name())).await,
-            Once::<DeleteFile>::METHOD => {
-                respond(inbound, |request: Once<DeleteFile>, _| raft.write_for(client, request)).await
-            }
-            Once::<DeleteFiles>::METHOD => {
-                respond(inbound, |request: Once<DeleteFiles>, _| raft.write_for(client, request)).await
-            }
-            Once::<MoveName>::METHOD => {
-                respond(inbound, |request: Once<MoveName>, _| raft.write_for(client, request)).await
-            }
-            Once::<MakeDirectory>::METHOD => {
-                respond(inbound, |request: Once<MakeDirectory>, _| raft.write_for(client, request)).await
-            }
-            Once::<RemoveDirectory>::METHOD => {
-                respond(inbound, |request: Once<RemoveDirectory>, _| raft.write_for(client, request)).await
-            }
-            Once::<CopyFile>::METHOD => {
-                respond(inbound, |request: Once<CopyFile>, _| raft.write_for(client, request)).await
-            }
-            Once::<SetAttributes>::METHOD => {
-                respond(inbound, |request: Once<SetAttributes>, _| raft.write_for(client, request)).await
-            }
+            Once::<DeleteFile>::METHOD => self.write::<DeleteFile>(inbound, client).await,
+            Once::<DeleteFiles>::METHOD => self.write::<DeleteFiles>(inbound, client).await,
+            Once::<MoveName>::METHOD => self.write::<MoveName>(inbound, client).await,
+            Once::<MakeDirectory>::METHOD => self.write::<MakeDirectory>(inbound, client).await,
+            Once::<RemoveDirectory>::METHOD => self.write::<RemoveDirectory>(inbound, client).await,
+            Once::<MakeLink>::METHOD => self.write::<MakeLink>(inbound, client).await,
+            Once::<Purge>::METHOD => self.write::<Purge>(inbound, client).await,
+            Once::<ReserveInodes>::METHOD => self.write::<ReserveInodes>(inbound, client).await,
+            Once::<SetAttributes>::METHOD => self.write::<SetAttributes>(inbound, client).await,
             FindEntry::METHOD => {
-                respond(inbound, |FindEntry { name }, _| raft.look_up(move |view| meta::find_entry(view, &name))).await;
+                respond(inbound, |FindEntry { target }, _| raft.look_up(move |view| meta::find_entry(view, &target)))
+                    .await;
             }
             ListExtents::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::list_extents(view, &request))).await;
@@ -202,12 +192,10 @@ impl NamespaceArguments {
                 respond(inbound, |request, _| self.change_settings(request, client)).await
             }
             Once::<SetNodeMode>::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
-            Once::<SetReplication>::METHOD => {
-                respond(inbound, |request: Once<SetReplication>, _| raft.write_for(client, request)).await
-            }
+            Once::<SetReplication>::METHOD => self.write::<SetReplication>(inbound, client).await,
             ShowReplication::METHOD => {
-                respond(inbound, |ShowReplication { name }, _| {
-                    raft.read(move |view| meta::show_replication(view, &name))
+                respond(inbound, |ShowReplication { target }, _| {
+                    raft.read(move |view| meta::show_replication(view, &target))
                 })
                 .await;
             }
@@ -230,6 +218,14 @@ impl NamespaceArguments {
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
             _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
         }
+    }
+
+    /// Serves a request that is written to the Raft log as it is.
+    async fn write<R>(&self, inbound: InboundRequest, client: &Caller)
+    where
+        Once<R>: Request + LogCommand<Outcome = <Once<R> as Request>::Reply>,
+    {
+        respond(inbound, |request: Once<R>, _| self.raft.write_for(client, request)).await;
     }
 }
 

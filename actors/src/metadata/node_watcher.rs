@@ -22,7 +22,7 @@ use crate::metadata::repair_scheduler::{Observation, RepairHandle};
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::{AskError, Seat};
 use dfs_core::disk_errors::DiskErrors;
-use dfs_core::id::{Incarnation, NodeId, NodeName, RequestId};
+use dfs_core::id::{Incarnation, NodeId, NodeName, OperationId, RequestId};
 use dfs_core::liveness::{HealthChange, HealthTracker, NodeStatus};
 use dfs_core::location::Domains;
 use dfs_core::meta::{self, NodeRecord, StorageNodes};
@@ -30,6 +30,7 @@ use dfs_core::placement::PlacementCandidate;
 use dfs_core::repair::NodeFacts;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::slowness::SlowPeer;
+use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
@@ -326,7 +327,9 @@ impl Actor for NodeWatcher {
 /// Begins the drain of a node whose disk has had `errors` errors.
 async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     let WatcherArguments { raft, events, entropy, .. } = arguments;
-    let key = RequestKey { id: RequestId(entropy.wide_number()), first_tried: raft.cluster_time() };
+    // The command changes no inode and removes nothing.
+    let (time, operation) = (FileTime::default(), OperationId(0));
+    let key = RequestKey { id: RequestId(entropy.wide_number()), first_tried: raft.cluster_time(), time, operation };
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
         let text = format!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
         tracing::warn!("{text}");

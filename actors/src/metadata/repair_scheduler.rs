@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time after which a group (up to 16 consecutive chunks of a file) is checked again if its missing copies are being
+/// Time after which a group (up to 16 consecutive chunks of a blob) is checked again if its missing copies are being
 /// made, or must wait for a short time, for example because storage nodes are busy.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 /// Time after which a group of chunks is checked again if no storage node can repair it now. If a storage node changes,
@@ -282,13 +282,13 @@ impl RepairState {
         if let Some(page) = &round.page {
             progress.agenda.read(page, next, now);
         }
-        if let Some((file, group)) = unindexed.first() {
+        if let Some((blob, group)) = unindexed.first() {
             let groups = unindexed.len();
-            tracing::error!(groups, %file, %group, "an index of the metadata lacks groups of chunks; please report this bug");
+            tracing::error!(groups, %blob, %group, "an index of the metadata lacks groups of chunks; please report this bug");
         }
         progress.unindexed_groups += unindexed.len() as u64;
         // Groups that no longer exist need no repair.
-        for place in round.due.iter().filter(|place| !groups.iter().any(|group| (group.file, group.group) == **place)) {
+        for place in round.due.iter().filter(|place| !groups.iter().any(|group| (group.blob, group.group) == **place)) {
             progress.backlog.forget(*place);
         }
         let mut needy = Vec::new();
@@ -301,7 +301,7 @@ impl RepairState {
         let mut plan = plan(&needy, &situation, &mut progress.leases);
         let waits = plan.waits();
         for (group, _) in &needy {
-            let place = (group.file, group.group);
+            let place = (group.blob, group.group);
             let waits = waits.get(&place).copied();
             progress.balancer.choose_surplus(group, &situation);
             let is_stuck = waits.is_some_and(|(why, _)| why.is_stuck());
@@ -367,7 +367,7 @@ impl RepairState {
             progress.bytes_made += made.unwrap_or(0);
             let was_ordered = receipt.mark != OrderMark::NONE;
             progress.orders_failed += u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
-            progress.backlog.hurry((receipt.chunk.blob.file, receipt.chunk.index.group()), now);
+            progress.backlog.hurry((receipt.chunk.blob.number, receipt.chunk.index.group()), now);
         }
         self.read(me);
     }

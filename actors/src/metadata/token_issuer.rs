@@ -58,7 +58,7 @@ impl TokenIssuer {
         GroupPlacement { tokens, ..placement }
     }
 
-    /// Returns the addresses of these storage nodes, and a token to read this content from each.
+    /// Returns the addresses of these storage nodes, and a token to read this blob from each.
     pub fn readable(
         &self,
         blob: BlobId,

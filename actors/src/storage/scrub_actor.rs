@@ -11,7 +11,7 @@ mod inventory;
 use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::read_back::read_from_disk;
-use dfs_core::id::FileId;
+use dfs_core::id::BlobNumber;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::InventoryRecord;
@@ -56,7 +56,7 @@ pub struct ScrubHandle {
     /// The chunks whose ids the metadata has not given out.
     unknown: Arc<Mutex<UnknownChunks>>,
     /// The last value of [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
-    discarded_before: Arc<Mutex<Option<FileId>>>,
+    discarded_before: Arc<Mutex<Option<BlobNumber>>>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
     /// The copies that the leader has last named as surplus.
@@ -118,7 +118,7 @@ impl ScrubHandle {
     }
 
     /// Begins an inventory if an operator has given up the chunks of other histories since the last call.
-    pub fn follow_discards(&self, before: FileId) {
+    pub fn follow_discards(&self, before: BlobNumber) {
         let previous = self.discarded_before.lock().replace(before);
         if previous.is_some_and(|previous| previous < before) {
             self.take_inventory();

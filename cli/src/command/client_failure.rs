@@ -39,7 +39,7 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
         ClientError::NotFound { .. } => "see `dfs-cli list` for the names that exist",
         ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
-        ClientError::Replaced { .. } => "run the same command again to replace that version",
+        ClientError::Replaced { .. } => "run the same command again to replace what the file has now",
         ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
         ClientError::TooFewDomains(_) => {
             "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"

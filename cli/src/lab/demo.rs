@@ -19,7 +19,6 @@ use dfs_client::{Client, ClientSettings, DownloadRequest, UploadRequest};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::FileTarget;
 use dfs_transport::world::World;
 use journal::Journal;
 use sha2::{Digest as _, Sha256};
@@ -172,7 +171,7 @@ async fn download(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let progress = ProgressDisplay::new("downloading", name.as_str(), false);
-    let file = client.tree().stat(FileTarget::Name(name.clone())).await?;
+    let file = client.tree().stat(name.clone()).await?;
     let part = PartFile::create(copy, &world.entropy)?;
     download_file(world, client, &file, (part, 0), DownloadRequest::default(), &progress).await?;
     let took = started.elapsed();

@@ -1,8 +1,7 @@
 //! Symbolic links. A link is stored as a file whose content is the link's target, as in Git.
 
-use crate::local::local_file::{directory_of, sync_directory};
+use crate::local::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -29,19 +28,13 @@ pub fn replace(path: &Path, temporary: &Path, target: &Path, modified: Option<Fi
     if !is_same {
         std::os::unix::fs::symlink(target, temporary)?;
     }
-    if let Some(FileTime(nanoseconds)) = modified {
-        let omit = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-        let time =
-            Timespec { tv_sec: nanoseconds.div_euclid(1_000_000_000), tv_nsec: nanoseconds.rem_euclid(1_000_000_000) };
-        let times = Timestamps { last_access: omit, last_modification: time };
-        // Some file systems record no times for links.
-        let _ = utimensat(CWD, written, &times, AtFlags::SYMLINK_NOFOLLOW);
+    if let Some(modified) = modified {
+        set_modified_at(written, modified);
     }
     if is_same {
         return Ok(false);
     }
-    std::fs::rename(temporary, path).inspect_err(|_| drop(std::fs::remove_file(temporary)))?;
-    sync_directory(directory_of(path))?;
+    rename_durably(temporary, path)?;
     Ok(true)
 }
 

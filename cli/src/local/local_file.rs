@@ -1,7 +1,8 @@
 //! Local files: atomic replacement, locks, and opening files that other programs may replace.
 
 use crate::command::failure::Failure;
-use rustix::fs::{Mode, OFlags};
+use dfs_core::time::FileTime;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use rustix::io::Errno;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write};
@@ -31,6 +32,21 @@ pub(crate) fn directory_of(path: &Path) -> &Path {
 /// Makes the names in a directory durable, if its file system can do that.
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     sync(&File::open(directory)?)
+}
+
+/// Renames a new file to its target in the same directory, durably. Removes the new file if it cannot be renamed.
+pub(crate) fn rename_durably(temporary: &Path, path: &Path) -> io::Result<()> {
+    std::fs::rename(temporary, path).inspect_err(|_| drop(std::fs::remove_file(temporary)))?;
+    sync_directory(directory_of(path))
+}
+
+/// Sets the modification time of a file without opening it or following a link, if this user may and the file system
+/// can record it.
+pub(crate) fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
+    let omit = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    let time =
+        Timespec { tv_sec: nanoseconds.div_euclid(1_000_000_000), tv_nsec: nanoseconds.rem_euclid(1_000_000_000) };
+    let _ = utimensat(CWD, path, &Timestamps { last_access: omit, last_modification: time }, AtFlags::SYMLINK_NOFOLLOW);
 }
 
 /// Makes an open file durable. Does nothing for pipes, terminals and directories that cannot be synced.

@@ -1,29 +1,45 @@
 //! Finds all files and directories in a local directory, in the order of the file system.
 //!
-//! Special files, unreadable files and names that are invalid in the cluster are skipped and reported with the reason.
+//! Unreadable files and names that are invalid in the cluster are skipped and reported with the reason.
 //! Symbolic links are found as links, or followed. One open directory per level is held in memory.
 
 use crate::command::failure::plain;
+use crate::local::hard_link::LocalInode;
 use crate::local::local_file::Links;
 use crate::local::part_file::is_unfinished;
+use crate::local::special_file::file_type;
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::name::{FileName, InvalidName};
+use dfs_core::wire::metadata::{FileAttributes, FileType};
 use std::fmt;
-use std::fs::{DirEntry, FileType, ReadDir};
+use std::fs::{DirEntry, Metadata, ReadDir};
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// An entry of a local directory tree: a file or directory to upload, or an entry that is skipped.
 #[derive(Debug)]
 pub enum Entry {
-    /// A regular file: its local path, and its name in the cluster.
-    File(PathBuf, FileName),
-    /// A directory: its local path, and its name in the cluster. Its entries follow.
-    Directory(PathBuf, FileName),
-    /// A symbolic link: its local path, its name in the cluster, and the path that it contains.
-    Link(PathBuf, FileName, PathBuf),
+    File(FoundFile),
+    /// A directory: its local path, its name in the cluster, and its attributes. Its entries follow, and then `End`.
+    Directory(PathBuf, FileName, FileAttributes),
+    /// The end of the innermost directory.
+    End,
     Skipped(PathBuf, Reason),
+}
+
+/// A local file of any type.
+#[derive(Debug)]
+pub struct FoundFile {
+    pub path: PathBuf,
+    /// Its name in the cluster.
+    pub name: FileName,
+    pub attributes: FileAttributes,
+    /// The path that a symbolic link contains. Empty for other files.
+    pub target: PathBuf,
+    pub inode: LocalInode,
+    /// Number of names of the inode. A symbolic link that is followed is not one of them, and has 1.
+    pub links: u64,
 }
 
 /// Why an entry of a local directory tree is skipped.
@@ -33,8 +49,6 @@ pub enum Reason {
     Link,
     /// A symbolic link to a directory that contains the link.
     Loop,
-    /// A device, a pipe or a socket. The text says which, such as `a socket`.
-    Special(&'static str),
     NotText,
     InvalidName(InvalidName),
     TooDeep,
@@ -46,7 +60,6 @@ impl fmt::Display for Reason {
         match self {
             Reason::Link => f.write_str("a symbolic link has replaced it"),
             Reason::Loop => f.write_str("it is a symbolic link to a directory above it"),
-            Reason::Special(what) => write!(f, "it is {what}"),
             Reason::NotText => f.write_str("its name is not valid UTF-8"),
             Reason::InvalidName(invalid) => invalid.fmt(f),
             Reason::TooDeep => write!(f, "names below it would be longer than {NAME_BYTES_MAX} bytes"),
@@ -60,8 +73,8 @@ impl fmt::Display for Reason {
 pub struct Walk {
     /// The open directories from the root down, each with its local path and its name in the cluster.
     open: Vec<(ReadDir, PathBuf, String)>,
-    /// The root, until it was returned.
-    root: Option<Entry>,
+    /// The entry to return before more are read.
+    pending: Option<Entry>,
     links: Links,
 }
 
@@ -70,7 +83,8 @@ impl Walk {
     /// symbolic links in it.
     pub fn begin(root: &Path, name: &FileName, links: Links) -> io::Result<Walk> {
         let open = vec![(root.read_dir()?, root.to_owned(), name.to_string())];
-        Ok(Walk { open, root: Some(Entry::Directory(root.to_owned(), name.clone())), links })
+        let root = Entry::Directory(root.to_owned(), name.clone(), attributes(&root.metadata()?)?);
+        Ok(Walk { open, pending: Some(root), links })
     }
 
     /// Returns the next `count` entries of the directory tree, or fewer at the end.
@@ -79,53 +93,31 @@ impl Walk {
     }
 
     /// Finds out what an entry is. If it is a directory, opens it for the next calls.
-    fn visit(&mut self, entry: &DirEntry, parent: &str) -> Entry {
+    fn visit(&mut self, entry: &DirEntry, parent: &str) -> Result<Entry, Reason> {
         let path = entry.path();
-        let passed = |reason| Entry::Skipped(path.clone(), reason);
-        let kind = match self.links {
-            Links::Followed => path.metadata().map(|found| found.file_type()),
-            Links::Refused => entry.file_type(),
+        let own = entry.metadata().map_err(Reason::Unreadable)?;
+        let (metadata, links) = match self.links {
+            Links::Followed if own.is_symlink() => (path.metadata().map_err(Reason::Unreadable)?, 1),
+            _ => (own.clone(), own.nlink()),
         };
-        let kind = match kind {
-            Ok(kind) => kind,
-            Err(cause) => return passed(Reason::Unreadable(cause)),
-        };
-        if let Some(reason) = unsuitable(kind) {
-            return passed(reason);
+        let attributes = attributes(&metadata).map_err(Reason::Unreadable)?;
+        let text = format!("{parent}/{}", entry.file_name().to_str().ok_or(Reason::NotText)?);
+        if metadata.is_dir() && text.len() + 2 > NAME_BYTES_MAX {
+            return Err(Reason::TooDeep);
         }
-        let base = entry.file_name();
-        let Some(base) = base.to_str() else { return passed(Reason::NotText) };
-        let text = format!("{parent}/{base}");
-        if kind.is_dir() && text.len() + 2 > NAME_BYTES_MAX {
-            return passed(Reason::TooDeep);
-        }
-        let name = match FileName::new(text.clone()) {
-            Ok(name) => name,
-            Err(invalid) => return passed(Reason::InvalidName(invalid)),
-        };
-        if kind.is_file() {
-            return Entry::File(path, name);
-        }
-        if kind.is_symlink() {
-            return match path.read_link() {
-                Ok(target) => Entry::Link(path, name, target),
-                Err(cause) => passed(Reason::Unreadable(cause)),
-            };
+        let name = FileName::new(text.clone()).map_err(Reason::InvalidName)?;
+        if !metadata.is_dir() {
+            let target = if metadata.is_symlink() { path.read_link() } else { Ok(PathBuf::new()) };
+            let (target, inode) = (target.map_err(Reason::Unreadable)?, LocalInode::of(&metadata));
+            return Ok(Entry::File(FoundFile { path, name, attributes, target, inode, links }));
         }
         if self.links == Links::Followed && self.is_open(&path) {
-            return passed(Reason::Loop);
+            return Err(Reason::Loop);
         }
-        match path.read_dir() {
-            Ok(directory) => {
-                self.open.push((directory, path.clone(), text));
-                Entry::Directory(path, name)
-            }
-            Err(cause) => passed(Reason::Unreadable(cause)),
-        }
+        self.open.push((path.read_dir().map_err(Reason::Unreadable)?, path.clone(), text));
+        Ok(Entry::Directory(path, name, attributes))
     }
-}
 
-impl Walk {
     /// True if a path leads to one of the open directories.
     fn is_open(&self, path: &Path) -> bool {
         let identity = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino())).ok();
@@ -138,42 +130,40 @@ impl Iterator for Walk {
     type Item = Entry;
 
     fn next(&mut self) -> Option<Entry> {
-        if let Some(root) = self.root.take() {
-            return Some(root);
+        if let Some(entry) = self.pending.take() {
+            return Some(entry);
         }
         loop {
             let (directory, path, name) = self.open.last_mut()?;
             match directory.next() {
                 None => {
                     self.open.pop();
+                    return Some(Entry::End);
                 }
                 Some(Err(cause)) => {
                     let path = path.clone();
                     // The other entries of this directory cannot be read.
                     self.open.pop();
+                    self.pending = Some(Entry::End);
                     return Some(Entry::Skipped(path, Reason::Unreadable(cause)));
                 }
                 Some(Ok(entry)) if entry.file_name().to_str().is_some_and(is_unfinished) => {}
                 Some(Ok(entry)) => {
                     let name = name.clone();
-                    return Some(self.visit(&entry, &name));
+                    return Some(
+                        self.visit(&entry, &name).unwrap_or_else(|reason| Entry::Skipped(entry.path(), reason)),
+                    );
                 }
             }
         }
     }
 }
 
-/// Returns the reason to skip an entry of this type. Returns `None` for files, directories and symbolic links.
-fn unsuitable(kind: FileType) -> Option<Reason> {
-    if kind.is_file() || kind.is_dir() || kind.is_symlink() {
-        None
-    } else if kind.is_fifo() {
-        Some(Reason::Special("a named pipe"))
-    } else if kind.is_socket() {
-        Some(Reason::Special("a socket"))
-    } else {
-        Some(Reason::Special("a device"))
-    }
+/// Returns the attributes that a local file or directory gets in the cluster.
+fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
+    let file_type = file_type(metadata);
+    let mode = (file_type != FileType::Symlink).then(|| metadata.mode().into());
+    Ok(FileAttributes { file_type, modified: metadata.modified()?.into(), accessed: None, mode, owner: None })
 }
 
 #[cfg(test)]
@@ -184,35 +174,42 @@ mod tests {
 
     fn walk(root: &Path, prefix: &str, links: Links) -> (Vec<String>, Vec<String>) {
         let walk = Walk::begin(root, &FileName::new(prefix).unwrap(), links).unwrap();
-        let (mut files, mut passed) = (Vec::new(), Vec::new());
+        let (mut files, mut passed, mut open) = (Vec::new(), Vec::new(), Vec::<FileName>::new());
         for entry in walk {
             match entry {
-                Entry::File(path, name) => {
+                Entry::File(FoundFile { path, name, attributes, target, .. }) => {
                     assert!(path.starts_with(root));
-                    files.push(name.to_string());
+                    assert_eq!(name.to_string(), format!("{}/{}", open.last().unwrap(), name.base()));
+                    files.push(match attributes.file_type {
+                        FileType::Regular => name.to_string(),
+                        FileType::Symlink => format!("{name} -> {}", target.display()),
+                        special => format!("{name}: {special:?}"),
+                    });
                 }
-                Entry::Directory(path, name) => {
+                Entry::Directory(path, name, _) => {
                     assert!(path.starts_with(root));
                     files.push(format!("{name}/"));
+                    open.push(name);
                 }
-                Entry::Link(_, name, target) => files.push(format!("{name} -> {}", target.display())),
+                Entry::End => assert!(open.pop().is_some()),
                 Entry::Skipped(path, reason) => {
                     passed.push(format!("{}: {reason}", path.strip_prefix(root).unwrap().to_string_lossy()));
                 }
             }
         }
+        assert!(open.is_empty(), "every directory ends");
         files.sort();
         passed.sort();
         (files, passed)
     }
 
     #[test]
-    fn files_are_found_and_everything_else_is_skipped_by_name() {
+    fn files_of_every_type_are_found_and_invalid_names_are_skipped() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
         std::fs::create_dir_all(root.join("a/b")).unwrap();
         std::fs::create_dir(root.join("empty")).unwrap();
-        for file in ["top", "a/one", "a/b/two", "a/.two.0123456789ab.7.part"] {
+        for file in ["top", "a/one", "a/b/two", "a/.two.0123456789ab.7@230.part"] {
             std::fs::write(root.join(file), file).unwrap();
         }
         std::os::unix::fs::symlink("..", root.join("a/loop")).unwrap();
@@ -222,14 +219,14 @@ mod tests {
         std::fs::write(root.join("new\nline"), "x").unwrap();
         let (files, passed) = walk(root, "backup/today", Links::Refused);
         let today = |text| format!("backup/today/{text}");
-        let found = ["", "a/", "a/b/", "a/b/two", "a/loop -> ..", "a/one", "empty/", "short -> a/b", "top"];
+        let found =
+            ["", "a/", "a/b/", "a/b/two", "a/loop -> ..", "a/one", "empty/", "short -> a/b", "socket: Socket", "top"];
         assert_eq!(files, found.map(today));
-        assert_eq!(passed.len(), 3, "{passed:?}");
+        assert_eq!(passed.len(), 2, "{passed:?}");
         assert!(passed[0].ends_with("its name is not valid UTF-8"), "{passed:?}");
         assert!(passed[1].ends_with("a name must not have control characters"), "{passed:?}");
-        assert_eq!(passed[2], "socket: it is a socket");
         let (files, passed) = walk(root, "backup/today", Links::Followed);
-        let found = ["", "a/", "a/b/", "a/b/two", "a/one", "empty/", "short/", "short/two", "top"];
+        let found = ["", "a/", "a/b/", "a/b/two", "a/one", "empty/", "short/", "short/two", "socket: Socket", "top"];
         assert_eq!(files, found.map(today));
         assert_eq!(passed[0], "a/loop: it is a symbolic link to a directory above it");
     }
@@ -250,11 +247,26 @@ mod tests {
     }
 
     #[test]
+    fn hard_links_are_counted_but_followed_links_are_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::write(root.join("a"), "x").unwrap();
+        std::fs::hard_link(root.join("a"), root.join("b")).unwrap();
+        std::os::unix::fs::symlink("a", root.join("c")).unwrap();
+        let walk = Walk::begin(root, &FileName::new("p").unwrap(), Links::Followed).unwrap();
+        let file = |entry| if let Entry::File(file) = entry { Some((file.name, file.inode, file.links)) } else { None };
+        let mut files: Vec<_> = walk.filter_map(file).collect();
+        files.sort();
+        assert_eq!(files[0].1, files[1].1);
+        assert_eq!(files.iter().map(|file| file.2).collect::<Vec<_>>(), [2, 2, 1]);
+    }
+
+    #[test]
     fn few_entries_are_taken_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
         (1..10).for_each(|file| std::fs::write(directory.path().join(file.to_string()), "x").unwrap());
         let mut walk = Walk::begin(directory.path(), &FileName::new("p").unwrap(), Links::Refused).unwrap();
         let sizes: Vec<usize> = std::iter::repeat_with(|| walk.next_entries(4).len()).take(4).collect();
-        assert_eq!(sizes, [4, 4, 2, 0]);
+        assert_eq!(sizes, [4, 4, 3, 0]);
     }
 }

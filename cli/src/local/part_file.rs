@@ -4,13 +4,14 @@
 //! the target. Until then, an existing target stays unchanged.
 //!
 //! An interrupted download leaves the hidden file if it contains at least one whole chunk. The hidden file's name
-//! contains the version of the downloaded file, so versions are never mixed. The next run locks the hidden file, checks
+//! contains the revision of the downloaded file, so revisions are never mixed. The next run locks the hidden file, checks
 //! every byte and resumes. Hidden files that may belong to another user are left alone.
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::local_file::{directory_of, is_named, sync_directory, umask};
 use dfs_core::checksum::Digest;
+use dfs_core::id::Revision;
 use dfs_core::time::FileTime;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileInfo, FileMode};
@@ -53,6 +54,8 @@ pub struct PartFile {
     modified: Option<FileTime>,
     /// The permissions that the complete file gets, unless it replaces another file. The default is that of new files.
     mode: Option<FileMode>,
+    /// True if the complete file may have the set-user-ID and set-group-ID bits.
+    allows_set_id: bool,
     /// Counter of kept bytes, and the minimum size in bytes to keep an interrupted download. Absent if it is never
     /// kept.
     keep: Option<(Kept, u64)>,
@@ -98,22 +101,22 @@ impl PartFile {
         Ok(PartFile::new(temporary, target, file, None))
     }
 
-    /// Opens the hidden file that an interrupted download of `version` has left, or creates one. If another process
+    /// Opens the hidden file that an interrupted download of this revision of `source` has left, or creates one. If another process
     /// uses the hidden file, creates one with another name, which is not kept after an interruption. Deletes the hidden
-    /// files that interrupted downloads of other files or versions to the same target have left. Blocks the thread.
+    /// files that interrupted downloads of other files or revisions to the same target have left. Blocks the thread.
     pub fn resume(
         target: &Path,
-        version: &FileInfo,
+        source: &FileInfo,
         leftovers: &Leftovers,
         kept: &Kept,
         entropy: &Entropy,
     ) -> Result<PartFile, Failure> {
         let place = check_target(target)?;
-        let temporary = place.temporary(&version.file.to_string());
+        let temporary = place.temporary(&source.revision().to_string());
         leftovers.remove_others(&place, &temporary);
         match claim(&temporary) {
             Some(file) => {
-                let keep = Some((kept.clone(), u64::from(version.chunk_size.bytes())));
+                let keep = Some((kept.clone(), u64::from(source.chunk_size.bytes())));
                 Ok(PartFile::new(temporary, target, file, keep))
             }
             None => PartFile::create(target, entropy),
@@ -121,7 +124,7 @@ impl PartFile {
     }
 
     fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<(Kept, u64)>) -> PartFile {
-        PartFile { temporary, target: target.to_owned(), file, modified: None, mode: None, keep }
+        PartFile { temporary, target: target.to_owned(), file, modified: None, mode: None, allows_set_id: false, keep }
     }
 
     pub fn target(&self) -> &Path {
@@ -132,6 +135,11 @@ impl PartFile {
     pub fn set_attributes(&mut self, modified: Option<FileTime>, mode: Option<FileMode>) {
         self.modified = modified;
         self.mode = mode;
+    }
+
+    /// Lets the complete file have the set-user-ID and set-group-ID bits of its source, or of the file that it replaces.
+    pub fn allow_set_id(&mut self) {
+        self.allows_set_id = true;
     }
 
     /// Returns the bytes that an earlier run has downloaded, if there are any. They may be damaged.
@@ -162,14 +170,13 @@ impl PartFile {
             return Err(cause);
         }
         // After the slow part: if this process is killed before the rename, the next one must be able to open the file.
-        match self.target.symlink_metadata() {
-            Ok(replaced) if replaced.is_file() => take_owner_and_mode(&self.file, &replaced)?,
-            // Some file systems have fixed permissions.
-            _ => {
-                let mode = self.mode.map_or(NEW_FILE_MODE & !umask(), u32::from);
-                let _ = self.file.set_permissions(Permissions::from_mode(mode));
-            }
-        }
+        let mode = match self.target.symlink_metadata() {
+            Ok(replaced) if replaced.is_file() => take_owner(&self.file, &replaced)?,
+            _ => self.mode.unwrap_or_else(new_file_mode),
+        };
+        let mode = if self.allows_set_id { mode } else { mode.without_set_id() };
+        // Some file systems have fixed permissions.
+        let _ = self.file.set_permissions(Permissions::from_mode(mode.into()));
         if let Some(modified) = self.modified {
             set_modified(&self.file, modified);
         }
@@ -229,8 +236,10 @@ pub fn is_unfinished(name: &str) -> bool {
     let Some(name) = name.strip_prefix('.').and_then(|name| name.strip_suffix(SUFFIX)) else { return false };
     let mut parts = name.rsplit('.');
     let is_hex = |part: &str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_version = parts.next().is_some_and(|version| !version.is_empty() && is_hex(version));
-    is_version && parts.next().is_some_and(|digest| digest.len() == DIGEST_CHARACTERS && is_hex(digest))
+    // A download that cannot be resumed has a random number instead of a revision.
+    let is_id = |id: &str| id.parse::<Revision>().is_ok() || !id.is_empty() && is_hex(id);
+    parts.next().is_some_and(is_id)
+        && parts.next().is_some_and(|digest| digest.len() == DIGEST_CHARACTERS && is_hex(digest))
 }
 
 /// Returns the names of hidden download files in a directory, at most `max`.
@@ -253,8 +262,8 @@ impl HiddenNames<'_> {
 
     /// True if `name` is the hidden file of a resumable download to this target, whichever file is downloaded.
     fn is_leftover(&self, name: &str) -> bool {
-        let version = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
-        version.is_some_and(|version| version.parse::<u64>().is_ok_and(|id| id.to_string() == version))
+        let revision = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
+        revision.is_some_and(|text| text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text))
     }
 }
 
@@ -291,8 +300,14 @@ pub fn set_modified(file: &File, modified: FileTime) {
     let _ = file.set_times(FileTimes::new().set_modified(modified.into()));
 }
 
-/// Gives a complete download the owner, the group and the mode of the file that it replaces, as far as this user may.
-fn take_owner_and_mode(file: &File, replaced: &Metadata) -> io::Result<()> {
+/// Returns the permissions of a new file for which none are stored.
+pub fn new_file_mode() -> FileMode {
+    (NEW_FILE_MODE & !umask()).into()
+}
+
+/// Gives a complete download the owner and the group of the file that it replaces, as far as this user may. Returns the
+/// mode of that file, without the rights that would pass to another user or group.
+fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
     let _ = fchown(file, None, Some(replaced.gid()));
     let _ = fchown(file, Some(replaced.uid()), None);
     let own = file.metadata()?;
@@ -304,10 +319,7 @@ fn take_owner_and_mode(file: &File, replaced: &Metadata) -> io::Result<()> {
         // Another group gets no more than everybody.
         mode &= !0o2070 | (mode & 0o7) << 3;
     }
-    if own.mode() & 0o7777 != mode {
-        let _ = file.set_permissions(Permissions::from_mode(mode));
-    }
-    Ok(())
+    Ok(mode.into())
 }
 
 /// Opens or creates a hidden file and locks it. Returns `None` if another process uses the file, or if the file may
@@ -327,241 +339,4 @@ fn claim(path: &Path) -> Option<File> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::local::local_file::tests::names;
-    use dfs_core::id::FileId;
-    use dfs_core::name::FileName;
-    use dfs_core::time::WallTime;
-    use dfs_core::unit::ChunkSize;
-    use dfs_transport::world::World;
-    use std::io::{Read, Write};
-
-    #[tokio::test]
-    async fn a_file_appears_whole_by_rename() {
-        let entropy = World::production("test").entropy;
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        std::fs::write(&target, "old").unwrap();
-        let part = PartFile::create(&target, &entropy).unwrap();
-        part.writer_from(0).unwrap().write_all(b"new").unwrap();
-        assert_eq!(std::fs::read(&target).unwrap(), b"old");
-        part.finish().unwrap();
-        assert_eq!(std::fs::read(&target).unwrap(), b"new");
-        assert_eq!(names(directory.path()), ["out"]);
-    }
-
-    #[tokio::test]
-    async fn a_replaced_file_keeps_its_mode() {
-        let entropy = World::production("test").entropy;
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        std::fs::write(&target, "secret").unwrap();
-        std::fs::set_permissions(&target, Permissions::from_mode(0o640)).unwrap();
-        let part = PartFile::create(&target, &entropy).unwrap();
-        assert_eq!(part.file.metadata().unwrap().mode() & 0o777, 0o600, "nobody else can read what arrives");
-        part.finish().unwrap();
-        assert_eq!(target.metadata().unwrap().mode() & 0o777, 0o640);
-    }
-
-    #[tokio::test]
-    async fn a_file_that_is_given_up_leaves_nothing() {
-        let entropy = World::production("test").entropy;
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        std::fs::write(&target, "old").unwrap();
-        let part = PartFile::create(&target, &entropy).unwrap();
-        part.writer_from(0).unwrap().write_all(b"ne").unwrap();
-        assert_eq!(names(directory.path()).len(), 2);
-        drop(part);
-        assert_eq!(names(directory.path()), ["out"]);
-        assert_eq!(std::fs::read(&target).unwrap(), b"old");
-    }
-
-    #[tokio::test]
-    async fn what_is_not_a_file_is_never_replaced() {
-        let entropy = World::production("test").entropy;
-        let directory = tempfile::tempdir().unwrap();
-        let refused = |path: &Path| PartFile::create(path, &entropy).unwrap_err();
-        assert!(refused(directory.path()).message.contains("is a directory"));
-        for new in ["new/", "new/."] {
-            let refusal = refused(&directory.path().join(new));
-            assert_eq!(refusal.hint.as_deref(), Some("name a file in it"), "{new}");
-        }
-        assert!(names(directory.path()).is_empty());
-        assert!(refused(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
-        assert_eq!(refused(&directory.path().join("none/out")).exit, Exit::LocalFile);
-        let link = |name: &str, to: &str| {
-            let link = directory.path().join(name);
-            std::os::unix::fs::symlink(to, &link).unwrap();
-            link
-        };
-        assert!(refused(&link("special", "/dev/null")).hint.unwrap().contains("--out -"));
-        for (name, to) in [("dangling", "none"), ("regular", "file")] {
-            std::fs::write(directory.path().join("file"), "x").unwrap();
-            drop(PartFile::create(&link(name, to), &entropy).unwrap());
-        }
-    }
-
-    fn version(id: u64) -> FileInfo {
-        FileInfo {
-            extended: Default::default(),
-            lineage: Default::default(),
-            stored_bytes: 0,
-            file: FileId(id),
-            name: FileName::new("out").unwrap(),
-            size: 200_000,
-            chunk_size: ChunkSize::try_from(65_536_u64).unwrap(),
-            replication: 3,
-            attributes: WallTime(0).into(),
-            extents: 0,
-        }
-    }
-
-    /// Resumes the download of a version. Returns the hidden file and the bytes that it already contains.
-    fn resume(target: &Path, id: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
-        let entropy = World::production("test").entropy;
-        let part = PartFile::resume(target, &version(id), &Leftovers::default(), kept, &entropy).unwrap();
-        let mut bytes = Vec::new();
-        if let Some(mut file) = part.written().unwrap() {
-            file.read_to_end(&mut bytes).unwrap();
-        }
-        (part, bytes)
-    }
-
-    /// Ends an unfinished download. Unlocks the hidden file explicitly: a process that another test starts at this moment
-    /// has a copy of each open file, and with it the lock, until it runs its program.
-    fn interrupt(part: PartFile) {
-        part.file.unlock().unwrap();
-        drop(part);
-    }
-
-    #[tokio::test]
-    async fn what_was_cut_off_stays_for_the_same_version_and_target_only() {
-        let directory = tempfile::tempdir().unwrap();
-        let (target, other) = (directory.path().join("out"), directory.path().join("other"));
-        let kept = Kept::default();
-        let (part, bytes) = resume(&target, 7, &kept);
-        assert!(bytes.is_empty());
-        part.writer_from(0).unwrap().write_all(&[7; 100_000]).unwrap();
-        interrupt(part);
-        let failure = kept.explain(Failure::interrupted());
-        assert!(failure.hint.unwrap().contains("97.6 KiB are kept"));
-        assert_eq!(names(directory.path()).len(), 1);
-
-        let (part, bytes) = resume(&target, 7, &kept);
-        assert_eq!(bytes, [7; 100_000]);
-        let mut writer = part.writer_from(65_536).unwrap();
-        writer.write_all(&[8; 10]).unwrap();
-        drop(writer);
-        interrupt(part);
-        assert!(resume(&other, 7, &kept).1.is_empty(), "another target");
-        let (part, bytes) = resume(&target, 7, &kept);
-        assert_eq!(bytes, [&[7; 65_536][..], &[8; 10]].concat());
-        part.finish().unwrap();
-        assert_eq!(names(directory.path()), ["out"]);
-        assert!(resume(&target, 7, &kept).1.is_empty(), "it has become the target");
-    }
-
-    #[tokio::test]
-    async fn what_is_left_of_another_version_is_removed_and_a_bit_of_a_chunk_does_not_stay() {
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        let kept = Kept::default();
-        let (part, _) = resume(&target, 7, &kept);
-        part.writer_from(0).unwrap().write_all(&[7; 65_536]).unwrap();
-        interrupt(part);
-        let (part, bytes) = resume(&target, 8, &kept);
-        assert!(bytes.is_empty());
-        assert_eq!(names(directory.path()).len(), 1, "that of the version 7 is gone");
-        part.writer_from(0).unwrap().write_all(&[8; 65_535]).unwrap();
-        interrupt(part);
-        assert!(names(directory.path()).is_empty());
-    }
-
-    #[tokio::test]
-    async fn another_file_under_the_hidden_name_never_becomes_the_target() {
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        let (part, _) = resume(&target, 7, &Kept::default());
-        part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
-        let hidden = part.temporary.clone();
-        std::fs::write(directory.path().join("other"), "other").unwrap();
-        std::fs::rename(directory.path().join("other"), &hidden).unwrap();
-        part.finish().unwrap_err();
-        assert!(!target.exists());
-        assert_eq!(std::fs::read(&hidden).unwrap(), b"other");
-        assert!(is_unfinished(hidden.file_name().unwrap().to_str().unwrap()));
-        for name in ["a.part", ".part", ".a.part", ".a.7.part", ".a.0123456789ab.part", ".a.0123456789ab.x.part", "out"]
-        {
-            assert!(!is_unfinished(name), "{name}");
-        }
-    }
-
-    #[tokio::test]
-    async fn what_did_not_reach_the_disk_is_not_kept_although_it_can_be_read() {
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        std::fs::write(&target, "old").unwrap();
-        let kept = Kept::default();
-        let (mut part, _) = resume(&target, 7, &kept);
-        part.writer_from(0).unwrap().write_all(&[7; 200_000]).unwrap();
-        // A file opened with O_PATH has a length but cannot be synced.
-        let flags = i32::try_from(OFlags::PATH.bits()).unwrap();
-        part.file = OpenOptions::new().read(true).custom_flags(flags).open(&part.temporary).unwrap();
-        part.finish().unwrap_err();
-        assert_eq!(names(directory.path()), ["out"]);
-        assert_eq!(std::fs::read(&target).unwrap(), b"old");
-        assert_eq!(kept.explain(Failure::interrupted()).hint, None);
-    }
-
-    #[tokio::test]
-    async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
-        let root = tempfile::tempdir().unwrap();
-        let (leftovers, kept) = (Leftovers::default(), Kept::default());
-        let entropy = World::production("test").entropy;
-        let target = |number: usize| root.path().join(number.to_string()).join("out");
-        let begin = |number: usize, id| PartFile::resume(&target(number), &version(id), &leftovers, &kept, &entropy);
-        for number in 0..=DIRECTORIES_MAX {
-            std::fs::create_dir(root.path().join(number.to_string())).unwrap();
-            let part = begin(number, 7).unwrap();
-            part.writer_from(0).unwrap().write_all(&[7; 65_536]).unwrap();
-            interrupt(part);
-        }
-        assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
-        // The first directory was dropped from the list. It is read again, so the hidden file in it is found.
-        drop(begin(0, 8).unwrap());
-        assert!(names(&root.path().join("0")).is_empty());
-        assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
-        std::fs::write(root.path().join("1/a.part"), "").unwrap();
-        std::fs::write(root.path().join("1/b.part"), "").unwrap();
-        assert_eq!(parts_in(&root.path().join("1"), 2).len(), 2);
-    }
-
-    #[tokio::test]
-    async fn a_file_that_somebody_else_is_at_or_has_put_there_is_left_alone() {
-        let directory = tempfile::tempdir().unwrap();
-        let target = directory.path().join("out");
-        let kept = Kept::default();
-        let (first, _) = resume(&target, 7, &kept);
-        first.writer_from(0).unwrap().write_all(&[1; 70_000]).unwrap();
-        let (second, bytes) = resume(&target, 7, &kept);
-        assert!(bytes.is_empty());
-        assert_ne!(first.temporary, second.temporary);
-        let temporary = first.temporary.clone();
-        drop((first, second));
-        std::fs::remove_file(&temporary).unwrap();
-
-        let precious = directory.path().join("precious");
-        std::fs::write(&precious, "precious").unwrap();
-        std::os::unix::fs::symlink(&precious, &temporary).unwrap();
-        let (third, _) = resume(&target, 7, &kept);
-        assert_ne!(third.temporary, temporary);
-        std::fs::remove_file(&temporary).unwrap();
-        std::fs::hard_link(&precious, &temporary).unwrap();
-        let (fourth, _) = resume(&target, 7, &kept);
-        assert_ne!(fourth.temporary, temporary);
-        drop((third, fourth));
-        assert_eq!(std::fs::read(&precious).unwrap(), b"precious");
-    }
-}
+mod tests;

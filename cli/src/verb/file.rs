@@ -8,6 +8,7 @@ pub mod download;
 pub mod list;
 pub mod mount;
 pub mod r#move;
+pub mod purge;
 pub mod replication;
 pub mod stat;
 pub mod umount;

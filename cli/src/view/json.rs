@@ -2,41 +2,58 @@
 
 use crate::view::moment::rfc3339;
 use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::{DeletedFile, FileInfo, ListEntry, MetadataNodeInfo, OpenUpload, StorageNodeInfo};
+use dfs_core::wire::metadata::{
+    DeletedFile, FileInfo, FileType, ListEntry, MetadataNodeInfo, OpenUpload, StorageNodeInfo,
+};
 use serde_json::{Value, json};
 
 pub fn file(file: &FileInfo) -> Value {
     json!({
-        "id": file.file.0,
+        "type": type_word(file.attributes.file_type),
+        "id": file.inode.0,
+        "revision": file.revision().to_string(),
+        "links": file.links,
         "name": file.name.as_str(),
         "size_bytes": file.size,
         "chunk_size_bytes": file.chunk_size.bytes(),
         "chunks": chunks(file),
         "replication": file.replication,
         "modified": rfc3339(file.attributes.modified),
+        "changed": rfc3339(file.changed),
         "mode": file.attributes.mode.map(|mode| mode.to_string()),
         "extents": file.extents,
     })
 }
 
+fn type_word(file_type: FileType) -> &'static str {
+    match file_type {
+        FileType::Regular => "file",
+        FileType::Symlink => "link",
+        FileType::Fifo => "fifo",
+        FileType::Socket => "socket",
+        FileType::CharacterDevice(_) => "character_device",
+        FileType::BlockDevice(_) => "block_device",
+    }
+}
+
 /// Returns the number of chunks of a file. Returns `None` if the file has extents, which can be parts of chunks.
 pub fn chunks(file: &FileInfo) -> Option<u64> {
-    (file.extents == 0).then(|| file.chunk_size.chunk_count(file.size))
+    match file.blob {
+        Some(_) => Some(file.chunk_size.chunk_count(file.size)),
+        None => (file.extents == 0).then_some(0),
+    }
 }
 
 pub fn entry(entry: &ListEntry) -> Value {
     match entry {
         ListEntry::Directory(info) => json!({ "type": "directory", "name": entry.text(), "entries": info.entries }),
-        ListEntry::File(info) => {
-            let kind = if info.attributes.is_link { "link" } else { "file" };
-            merged(json!({ "type": kind }), file(info))
-        }
+        ListEntry::File(info) => file(info),
     }
 }
 
 pub fn open_upload(upload: &OpenUpload) -> Value {
     json!({
-        "id": upload.file.0,
+        "blob": upload.blob.0,
         "name": upload.name.as_str(),
         "size_bytes": upload.size_hint,
         "chunk_size_bytes": upload.chunk_size.bytes(),
@@ -46,9 +63,14 @@ pub fn open_upload(upload: &OpenUpload) -> Value {
 }
 
 pub fn deleted_file(deleted: &DeletedFile) -> Value {
-    let DeletedFile { info, reason, removed_ms, left_ms } = deleted;
-    let removal = json!({ "reason": reason.to_string(), "removed_ms": removed_ms, "restorable_ms": left_ms });
-    merged(file(info), removal)
+    let removal = json!({
+        "reason": deleted.reason.to_string(),
+        // As text, because many JSON parsers round numbers of 64 bits.
+        "operation": deleted.operation.to_string(),
+        "removed_ms": deleted.removed_ms,
+        "restorable_ms": deleted.left_ms,
+    });
+    merged(entry(&deleted.entry), removal)
 }
 
 pub fn metadata_node(node: &MetadataNodeInfo) -> Value {
@@ -102,28 +124,65 @@ pub fn merged(mut object: Value, more: Value) -> Value {
 #[cfg(test)]
 pub mod tests {
     use super::*;
+    use dfs_core::id::{BlobNumber, CommitNumber, InodeId, OperationId};
+    use dfs_core::name::FileName;
+    use dfs_core::time::{FileTime, WallTime};
+    use dfs_core::unit::ChunkSize;
+    use dfs_core::wire::metadata::{DirectoryInfo, ExtendedAttributes, RemovalReason};
     use std::collections::BTreeSet;
 
     const PAGE: &str = include_str!("../../../docs/JSON.md");
 
+    /// Returns a file with the revision `7@230`, whose bytes are the blob 12.
+    pub fn file_info(name: &str, size: u64) -> FileInfo {
+        FileInfo {
+            inode: InodeId(7),
+            name: FileName::new(name).unwrap(),
+            commit: CommitNumber(230),
+            size,
+            chunk_size: ChunkSize::default(),
+            replication: 3,
+            attributes: WallTime(0).into(),
+            changed: FileTime(1_000_000_000),
+            links: 1,
+            blob: Some(BlobNumber(12)),
+            extents: 0,
+            stored_bytes: size,
+            extended: ExtendedAttributes::default(),
+        }
+    }
+
+    /// Returns a directory with this number of entries.
+    pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
+        DirectoryInfo {
+            inode: InodeId(5),
+            parent: InodeId::ROOT,
+            name: FileName::new(name).unwrap(),
+            entries,
+            subdirectories: 0,
+            is_kept: true,
+            attributes: WallTime(0).into(),
+            changed: FileTime(0),
+            extended: ExtendedAttributes::default(),
+        }
+    }
+
+    /// Returns an item of the trash that was removed 250 seconds ago.
+    pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
+        DeletedFile { entry, operation: OperationId(99), number: 1, reason, removed_ms: 250_000, left_ms: 3_600_000 }
+    }
+
     #[test]
     fn the_output_of_append_is_documented() {
-        let attributes = dfs_core::time::WallTime(0).into();
-        let (file_id, name) = (dfs_core::id::FileId(1), dfs_core::name::FileName::new("a").unwrap());
-        let chunk_size = dfs_core::unit::ChunkSize::default();
-        let info = FileInfo {
-            extended: Default::default(),
-            lineage: Default::default(),
-            stored_bytes: 0,
-            file: file_id,
-            name,
-            size: 1,
-            chunk_size,
-            replication: 3,
-            attributes,
-            extents: 2,
-        };
-        assert_documented("append", &[file(&info)]);
+        assert_documented("append", &[file(&FileInfo { blob: None, extents: 2, ..file_info("a", 1) })]);
+    }
+
+    #[test]
+    fn only_a_file_without_extents_has_a_number_of_chunks() {
+        let whole = file_info("a", 5 << 20);
+        assert_eq!(chunks(&whole), Some(2));
+        assert_eq!(chunks(&FileInfo { blob: None, ..whole.clone() }), Some(0), "one hole");
+        assert_eq!(chunks(&FileInfo { blob: None, extents: 2, ..whole }), None);
     }
 
     /// Asserts that a section of docs/JSON.md matches what a command prints. The example must have exactly the fields

@@ -5,7 +5,7 @@ use crate::command::failure::Failure;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
-use dfs_core::id::FileId;
+use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -19,8 +19,12 @@ pub enum TransferOutcome {
     Verified,
     /// Nothing was transferred, because the same file already exists at the target.
     Unchanged,
+    /// Nothing was transferred, because the name is a hard link to a file that has another name in the directory.
+    Linked,
     /// The file is a symbolic link that points outside of the directory, and was not restored.
-    Skipped,
+    SkippedLink,
+    /// The file is a device node, and was not created.
+    SkippedDevice,
 }
 
 impl TransferOutcome {
@@ -30,7 +34,8 @@ impl TransferOutcome {
             TransferOutcome::Downloaded => "downloaded",
             TransferOutcome::Verified => "verified",
             TransferOutcome::Unchanged => "unchanged",
-            TransferOutcome::Skipped => "skipped",
+            TransferOutcome::Linked => "linked",
+            TransferOutcome::SkippedLink | TransferOutcome::SkippedDevice => "skipped",
         }
     }
 }
@@ -43,12 +48,18 @@ pub struct Transferred {
     pub resumed_bytes: u64,
 }
 
+impl From<TransferOutcome> for Transferred {
+    fn from(outcome: TransferOutcome) -> Transferred {
+        Transferred { outcome, resumed_bytes: 0 }
+    }
+}
+
 /// The result of uploading or downloading one file. Unknown details are absent.
 #[derive(Clone, Copy, Debug)]
 pub struct FileResult<'a> {
     pub name: Option<&'a FileName>,
     pub path: Option<&'a Path>,
-    pub id: Option<FileId>,
+    pub id: Option<InodeId>,
     /// Size of the file, or of the requested range, in bytes.
     pub bytes: Option<u64>,
     pub result: &'a Result<Transferred, Failure>,
@@ -79,7 +90,8 @@ pub struct TransferTotals {
     lines: Option<JsonLines>,
     done: u64,
     unchanged: u64,
-    skipped: u64,
+    skipped_links: u64,
+    skipped_devices: u64,
     failed: u64,
     bytes: u64,
     resumed_bytes: u64,
@@ -88,15 +100,26 @@ pub struct TransferTotals {
 
 impl TransferTotals {
     pub fn new(goal: TransferOutcome, json: bool) -> TransferTotals {
-        let lines = json.then(JsonLines::default);
-        let (done, unchanged, skipped, failed, bytes, resumed_bytes) = (0, 0, 0, 0, 0, 0);
-        TransferTotals { goal, lines, done, unchanged, skipped, failed, bytes, resumed_bytes, exits: BTreeSet::new() }
+        TransferTotals {
+            goal,
+            lines: json.then(JsonLines::default),
+            done: 0,
+            unchanged: 0,
+            skipped_links: 0,
+            skipped_devices: 0,
+            failed: 0,
+            bytes: 0,
+            resumed_bytes: 0,
+            exits: BTreeSet::new(),
+        }
     }
 
     pub fn add(&mut self, file: &FileResult<'_>) {
         match file.result {
             Ok(Transferred { outcome: TransferOutcome::Unchanged, .. }) => self.unchanged += 1,
-            Ok(Transferred { outcome: TransferOutcome::Skipped, .. }) => self.skipped += 1,
+            Ok(Transferred { outcome: TransferOutcome::SkippedLink, .. }) => self.skipped_links += 1,
+            Ok(Transferred { outcome: TransferOutcome::SkippedDevice, .. }) => self.skipped_devices += 1,
+            Ok(Transferred { outcome: TransferOutcome::Linked, .. }) => self.done += 1,
             Ok(transferred) => {
                 self.done += 1;
                 self.bytes += file.bytes.unwrap_or(0);
@@ -113,7 +136,11 @@ impl TransferTotals {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.done + self.unchanged + self.skipped + self.failed == 0
+        self.files() == 0
+    }
+
+    fn files(&self) -> u64 {
+        self.done + self.unchanged + self.skipped_links + self.skipped_devices + self.failed
     }
 
     /// Prints the totals, and fails if any file failed. `stopped` is the reason if some files were not tried.
@@ -124,9 +151,13 @@ impl TransferTotals {
         if self.unchanged > 0 && !progress.is_quiet() {
             note(format_args!("skipped {} without changes", count(self.unchanged, "file", "files")));
         }
-        if self.skipped > 0 && !progress.is_quiet() {
-            let links = count(self.skipped, "symbolic link", "symbolic links");
+        if self.skipped_links > 0 && !progress.is_quiet() {
+            let links = count(self.skipped_links, "symbolic link", "symbolic links");
             note(format_args!("skipped {links} to outside of the directory; --all-links restores them too"));
+        }
+        if self.skipped_devices > 0 && !progress.is_quiet() {
+            let devices = count(self.skipped_devices, "device node", "device nodes");
+            note(format_args!("skipped {devices}; --privileged creates them too"));
         }
         let lines = self.print_totals(stopped.as_ref()).unwrap_or_default();
         lines.conclude(stopped.map_or_else(|| self.verdict(), Err))
@@ -136,7 +167,7 @@ impl TransferTotals {
         json!({
             "done": self.done,
             "unchanged": self.unchanged,
-            "skipped": self.skipped,
+            "skipped": self.skipped_links + self.skipped_devices,
             "failed": self.failed,
             "bytes": self.bytes,
             "resumed_bytes": self.resumed_bytes,
@@ -159,7 +190,7 @@ impl TransferTotals {
             (Some(exit), 1) => *exit,
             _ => Exit::Failure,
         };
-        let all = self.done + self.unchanged + self.skipped + self.failed;
+        let all = self.files();
         let message = format!("{} of {all} files were not {}", self.failed, self.goal.word());
         Err(Failure::new(exit, message).hint("the reasons are listed above"))
     }
@@ -198,6 +229,16 @@ mod tests {
         let stopped = totals(&[Exit::Integrity]).conclude(&progress, Some(Failure::new(Exit::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().exit, Exit::Unavailable);
         assert!(TransferTotals::new(TransferOutcome::Uploaded, false).is_empty() && !totals(&[]).is_empty());
+    }
+
+    #[test]
+    fn hard_links_and_skipped_files_add_no_bytes() {
+        let mut totals = totals(&[]);
+        for outcome in [TransferOutcome::Linked, TransferOutcome::SkippedLink, TransferOutcome::SkippedDevice] {
+            totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &Ok(outcome.into()) });
+        }
+        let json = totals.json(None);
+        assert_eq!((&json["done"], &json["skipped"], &json["bytes"]), (&2.into(), &2.into(), &7.into()));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::hedging::ReadPatience;
 use crate::memory::{MemoryBudget, MemoryPermit};
 use crate::peer_health::PeerRank;
 use bytes::Bytes;
-use dfs_core::id::{ChunkIndex, FileId, NodeId, Role};
+use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, Role};
 use dfs_core::limit::PEER_BACKOFF;
 use dfs_core::range::ChunkSpan;
 use dfs_core::refusal::Refusal;
@@ -38,11 +38,11 @@ const ROUNDS_MIN: u32 = 2;
 /// The part of one chunk that a download needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadTarget {
-    /// The file version that contains the part.
-    pub(super) file: FileId,
-    /// The file version for which the chunk was uploaded: `file`, unless it has extents.
-    pub(super) content: FileId,
-    /// The position of the chunk in what was uploaded.
+    /// The file that is read.
+    pub(super) inode: InodeId,
+    /// The blob that has the chunk.
+    pub(super) blob: BlobNumber,
+    /// The position of the chunk in its blob.
     pub(super) index: ChunkIndex,
     /// Length of the whole chunk in bytes.
     pub(super) chunk_length: u32,
@@ -74,7 +74,7 @@ pub(super) async fn fetch_part(
     const UNKNOWN: ClientError = ClientError::InvalidReply("a chunk of the file is missing");
     let admission = client.receiving.admit(target.blocks().length).await;
     let begun = client.world.scope.stopwatch();
-    let ReadTarget { file, content, index, .. } = target;
+    let ReadTarget { inode, blob, index, .. } = target;
     let mut failures = Failures::new();
     let mut location = locations.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
     for round in 1.. {
@@ -89,7 +89,7 @@ pub(super) async fn fetch_part(
             break;
         }
         sleep(PEER_BACKOFF.after(round, client.world.entropy.number())).await;
-        let again = Box::pin(Locations::of(client, (file, content), index.group(), 1)).await?;
+        let again = Box::pin(Locations::of(client, (inode, blob), index.group(), 1)).await?;
         location = again.find(index, &client.peer_health.ranks()).ok_or(UNKNOWN)?;
     }
     Err(ClientError::ChunkUnreadable { chunk: location.chunk, attempts: failures.into_iter().collect() })

@@ -6,9 +6,9 @@ use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::peer_health::PeerRank;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId};
+use dfs_core::id::{BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId};
 use dfs_core::token::Token;
-use dfs_core::wire::metadata::{GroupLocations, GroupPage, LocateGroups};
+use dfs_core::wire::metadata::{FileTarget, GroupLocations, GroupPage, LocateGroups};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -32,7 +32,7 @@ pub(super) struct ReadableNode {
     pub(super) token: Token,
 }
 
-/// The locations of the chunks in consecutive groups of one file. A group is up to 16 consecutive chunks.
+/// The locations of the chunks in consecutive groups of one blob. A group is up to 16 consecutive chunks.
 #[derive(Debug, Default)]
 pub(super) struct Locations {
     groups: BTreeMap<GroupIndex, GroupLocations>,
@@ -41,28 +41,32 @@ pub(super) struct Locations {
 
 impl Locations {
     /// Returns the locations that came with the lookup of a file, if there are any.
-    pub(super) fn of_only_group(file: FileId, page: GroupPage) -> Result<Option<Locations>, ClientError> {
+    pub(super) fn of_only_group(
+        inode: InodeId,
+        blob: BlobNumber,
+        page: GroupPage,
+    ) -> Result<Option<Locations>, ClientError> {
         if page.groups.is_empty() {
             return Ok(None);
         }
         let mut found = Locations::default();
-        found.add(&LocateGroups { file, content: file, first: GroupIndex(0), limit: 1 }, page)?;
+        found.add(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }, page)?;
         Ok(Some(found))
     }
 
-    /// Asks the metadata leader for the locations of `count` groups of chunks, beginning with the group `first`. The
-    /// chunks were uploaded for the version `content`, which is `file` itself unless it has extents.
+    /// Asks the metadata leader for the locations of `count` groups of chunks, beginning with the group `first`. Fails
+    /// with [`ClientError::NotFound`] if the file no longer uses the blob.
     pub(super) async fn of(
         client: &ClientContext,
-        (file, content): (FileId, FileId),
+        (inode, blob): (InodeId, BlobNumber),
         first: GroupIndex,
         count: u32,
     ) -> Result<Locations, ClientError> {
         let mut found = Locations::default();
         let mut known = 0;
         while known < count {
-            let request = LocateGroups { file, content, first: GroupIndex(first.0 + known), limit: count - known };
-            let page: GroupPage = client.leader.ask(&request, Subject::Version(file)).await?;
+            let request = LocateGroups { inode, blob, first: GroupIndex(first.0 + known), limit: count - known };
+            let page: GroupPage = client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await?;
             known += u32::try_from(page.groups.len()).unwrap_or(u32::MAX);
             found.add(&request, page)?;
         }
@@ -89,7 +93,7 @@ impl Locations {
     pub(super) fn find(&self, index: ChunkIndex, ranks: &BTreeMap<NodeId, PeerRank>) -> Option<Location> {
         let group = self.groups.get(&index.group())?;
         let known = group.chunks.get(index.slot() as usize)?;
-        let nodes = order_replicas(group.blob.file, index, &group.holders, ranks);
+        let nodes = order_replicas(group.blob.number, index, &group.holders, ranks);
         let replicas = nodes.into_iter().map(|node| (node, self.nodes.get(&node).copied())).collect();
         let chunk = ChunkId { blob: group.blob, index };
         Some(Location { chunk, epoch: known.epoch, checksum: known.checksum, replicas })
@@ -108,7 +112,7 @@ mod tests {
     fn page(groups: &[u32]) -> GroupPage {
         let address = ([127, 0, 0, 1], 7001).into();
         let locations = |group: &u32| GroupLocations {
-            blob: BlobId { file: FileId(1), random: 2 },
+            blob: BlobId { number: BlobNumber(1), random: 2 },
             group: GroupIndex(*group),
             epoch: Epoch(1),
             chunks: vec![ChunkLocation { epoch: Epoch(1), checksum: Digest([9; 32]) }],
@@ -131,7 +135,7 @@ mod tests {
 
     fn add(first: u32, groups: &[u32]) -> Result<Locations, ClientError> {
         let mut found = Locations { groups: BTreeMap::new(), nodes: BTreeMap::new() };
-        let request = LocateGroups { file: FileId(1), content: FileId(1), first: GroupIndex(first), limit: 2 };
+        let request = LocateGroups { inode: InodeId(2), blob: BlobNumber(1), first: GroupIndex(first), limit: 2 };
         found.add(&request, page(groups)).map(|()| found)
     }
 

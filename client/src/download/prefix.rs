@@ -27,11 +27,12 @@ pub(crate) async fn verified_prefix<R: Read + Send + 'static>(
 ) -> Result<u64, ClientError> {
     let mut verified = 0;
     let snapshot = FileSnapshot::new(file.clone());
-    for segment in segments(snapshot.extents(client).await?, FileSpan { offset: 0, length: file.size }) {
-        let Segment::Uploaded { content, content_size, chunk_size, span } = segment else { break };
+    let extents = snapshot.extents(client).await?;
+    for segment in segments(&extents, FileSpan { offset: 0, length: file.size }) {
+        let Segment::Uploaded { blob, blob_size, chunk_size, span } = segment else { break };
         let mut page: Option<(u32, Locations)> = None;
         for part in span.parts(chunk_size) {
-            if part.length != chunk_size.chunk_length(content_size, part.index) {
+            if part.length != chunk_size.chunk_length(blob_size, part.index) {
                 // The file has only a part of this chunk, and the checksum is that of the whole chunk.
                 return Ok(verified);
             }
@@ -43,10 +44,16 @@ pub(crate) async fn verified_prefix<R: Read + Send + 'static>(
             let locations = match page.take() {
                 Some((known, locations)) if known == number => locations,
                 _ => {
-                    let groups = chunk_size.chunk_count(content_size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+                    let groups = chunk_size.chunk_count(blob_size).div_ceil(u64::from(CHUNKS_PER_GROUP));
                     let groups = groups - u64::from(index.group().0);
                     let count = u32::try_from(groups).unwrap_or(u32::MAX).min(CHUNKS_PER_PAGE / CHUNKS_PER_GROUP);
-                    Locations::of(client, (file.file, content), index.group(), count).await?
+                    match Locations::of(client, (file.inode, blob), index.group(), count).await {
+                        // A merge has replaced the blob. Whoever reads the rest finds the new one.
+                        Err(ClientError::NotFound { .. }) => {
+                            return snapshot.extents_after(client, &extents).await.map(|_| verified);
+                        }
+                        located => located?,
+                    }
                 }
             };
             let known = locations.find(index, &BTreeMap::new());

@@ -1,18 +1,18 @@
 //! Chooses the order in which the replicas of a chunk are tried: a pure function.
 
 use crate::peer_health::PeerRank;
-use dfs_core::id::{ChunkIndex, FileId, NodeId};
+use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::wire::metadata::GroupHolder;
 use std::collections::BTreeMap;
 
-/// This many files with consecutive ids begin at the same replica. Small files that were written together are often read
+/// This many blobs with consecutive numbers begin at the same replica. Small files that were written together are often read
 /// together, and requests to one node share packets.
-const FILES_PER_TURN: u64 = 256;
+const BLOBS_PER_TURN: u64 = 256;
 
 /// Returns the storage nodes that hold a chunk, in the order in which to try them: good nodes first, then slow nodes,
-/// then nodes that failed recently. The first node depends on the file and the chunk, which spreads the load.
+/// then nodes that failed recently. The first node depends on the blob and the chunk, which spreads the load.
 pub(super) fn order_replicas(
-    file: FileId,
+    blob: BlobNumber,
     index: ChunkIndex,
     holders: &[GroupHolder],
     ranks: &BTreeMap<NodeId, PeerRank>,
@@ -22,7 +22,7 @@ pub(super) fn order_replicas(
         holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| holder.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let first = (file.0 / FILES_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
+    let first = (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
     nodes.rotate_left(first as usize);
     nodes.sort_by_key(|node| ranks.get(node).copied().unwrap_or_default());
     nodes
@@ -40,7 +40,7 @@ mod tests {
     fn order(index: u32, ranks: &[(u64, PeerRank)]) -> Vec<u64> {
         let holders = [holder(3, 0xffff), holder(1, 0xffff), holder(2, 0xffff), holder(9, 0)];
         let ranks = ranks.iter().map(|(node, rank)| (NodeId(*node), *rank)).collect();
-        order_replicas(FileId(1), ChunkIndex(index), &holders, &ranks).into_iter().map(|node| node.0).collect()
+        order_replicas(BlobNumber(1), ChunkIndex(index), &holders, &ranks).into_iter().map(|node| node.0).collect()
     }
 
     #[test]
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn all_holders_serve_small_files_and_neighbours_share_one() {
         let holders = [holder(1, 1), holder(2, 1), holder(3, 1)];
-        let first = |file| order_replicas(FileId(file), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
+        let first = |blob| order_replicas(BlobNumber(blob), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
         assert_eq!([0, 255, 256, 511, 512, 768].map(first), [1, 1, 2, 2, 3, 1]);
     }
 
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn only_nodes_that_hold_the_chunk_are_asked() {
         let holders = [holder(1, 0b10), holder(2, 0b01)];
-        assert_eq!(order_replicas(FileId(1), ChunkIndex(17), &holders, &BTreeMap::new()), [NodeId(1)]);
-        assert!(order_replicas(FileId(1), ChunkIndex(18), &holders, &BTreeMap::new()).is_empty());
+        assert_eq!(order_replicas(BlobNumber(1), ChunkIndex(17), &holders, &BTreeMap::new()), [NodeId(1)]);
+        assert!(order_replicas(BlobNumber(1), ChunkIndex(18), &holders, &BTreeMap::new()).is_empty());
     }
 }

@@ -2,49 +2,70 @@
 
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
-use dfs_core::id::FileId;
+use dfs_core::id::BlobNumber;
 use dfs_core::range::FileSpan;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{Extent, FileInfo, ListExtents};
+use dfs_core::wire::metadata::{Extent, FileInfo, FileTarget, ListExtents};
 use std::sync::Arc;
-use tokio::sync::OnceCell;
+use tokio::sync::Mutex;
 
-/// The bytes that a file had when it was looked up. Later changes of the file do not show. All reads share one request for
-/// the extents.
+/// One revision of a file: the bytes that it had when it was looked up. Later changes of the file do not show. All reads share
+/// one list of the extents.
 #[derive(Debug)]
 pub struct FileSnapshot {
     /// The metadata of the file.
     pub info: FileInfo,
-    extents: OnceCell<Vec<Extent>>,
+    /// The last list of the extents. Readers wait here for the one that requests it.
+    listed: Mutex<Option<Arc<[Extent]>>>,
 }
 
 impl FileSnapshot {
     /// Creates the snapshot of the bytes that `info` describes.
     #[must_use]
     pub fn new(info: FileInfo) -> Arc<FileSnapshot> {
-        Arc::new(FileSnapshot { info, extents: OnceCell::new() })
+        let (size, chunk_size) = (info.size, info.chunk_size);
+        let whole =
+            info.blob.map(|blob| Extent { offset: 0, blob, blob_size: size, chunk_size, from: 0, length: size });
+        let known = (whole.is_some() || info.extents == 0).then(|| whole.as_slice().into());
+        Arc::new(FileSnapshot { info, listed: Mutex::new(known) })
     }
 
     /// Returns the extents in file order.
-    pub(crate) async fn extents(&self, client: &ClientContext) -> Result<&[Extent], ClientError> {
-        let FileInfo { file, size, chunk_size, extents, .. } = self.info;
-        let list = || async {
-            if extents == 0 {
-                return Ok(vec![Extent {
-                    offset: 0,
-                    content: file,
-                    content_size: size,
-                    chunk_size,
-                    from: 0,
-                    length: size,
-                }]);
-            }
-            let request = ListExtents { file, extents: Some(extents) };
-            let list = Box::pin(client.leader.ask(&request, Subject::Version(file))).await?.extents;
-            let is_sorted = list.is_sorted_by(|a, b| a.offset.saturating_add(a.length) <= b.offset);
-            if is_sorted { Ok(list) } else { Err(ClientError::InvalidReply("the extents of a file overlap")) }
-        };
-        Ok(self.extents.get_or_try_init(list).await?)
+    pub(crate) async fn extents(&self, client: &ClientContext) -> Result<Arc<[Extent]>, ClientError> {
+        self.known_or_listed(client, |_| true).await
+    }
+
+    /// Returns the extents that a merge has put in the place of `outdated`, after a blob of these was not found.
+    ///
+    /// # Errors
+    /// [`ClientError::NotFound`] if the revision is gone.
+    pub(crate) async fn extents_after(
+        &self,
+        client: &ClientContext,
+        outdated: &[Extent],
+    ) -> Result<Arc<[Extent]>, ClientError> {
+        let extents = self.known_or_listed(client, |known| known != outdated).await?;
+        let target = FileTarget::Revision(self.info.revision());
+        if *extents == *outdated { Err(ClientError::NotFound { target }) } else { Ok(extents) }
+    }
+
+    /// Returns the last list of the extents if it `is_usable`, and requests a new one otherwise.
+    async fn known_or_listed(
+        &self,
+        client: &ClientContext,
+        is_usable: impl Fn(&[Extent]) -> bool,
+    ) -> Result<Arc<[Extent]>, ClientError> {
+        let mut listed = self.listed.lock().await;
+        if let Some(known) = listed.as_ref().filter(|known| is_usable(known)) {
+            return Ok(Arc::clone(known));
+        }
+        let revision = self.info.revision();
+        let (request, target) = (ListExtents { revision }, FileTarget::Revision(revision));
+        let list = Box::pin(client.leader.ask(&request, Subject::File(&target))).await?.extents;
+        if !list.is_sorted_by(|a, b| a.offset.saturating_add(a.length) <= b.offset) {
+            return Err(ClientError::InvalidReply("the extents of a file overlap"));
+        }
+        Ok(Arc::clone(listed.insert(list.into())))
     }
 }
 
@@ -53,13 +74,13 @@ impl FileSnapshot {
 pub(super) enum Segment {
     /// Bytes that were uploaded together, in chunks of the same size.
     Uploaded {
-        /// The file version for which the bytes were uploaded.
-        content: FileId,
-        /// Number of bytes that were uploaded for that version.
-        content_size: u64,
+        /// The blob that has the bytes.
+        blob: BlobNumber,
+        /// The size of the blob in bytes.
+        blob_size: u64,
         /// The size of each chunk except the last one.
         chunk_size: ChunkSize,
-        /// The bytes of the segment in what was uploaded.
+        /// The bytes of the segment in the blob.
         span: FileSpan,
     },
     /// This many zeros.
@@ -70,16 +91,25 @@ pub(super) enum Segment {
 pub(super) fn segments(extents: &[Extent], span: FileSpan) -> Vec<Segment> {
     let (mut next, mut segments) = (span.offset, Vec::new());
     let first = extents.partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
-    for &Extent { offset, content, content_size, chunk_size, from, length } in &extents[first..] {
+    for &Extent { offset, blob, blob_size, chunk_size, from, length } in &extents[first..] {
         let Some(part) = span.overlap(FileSpan { offset, length }) else { break };
         segments.push(Segment::Hole(part.offset - next));
         let span = FileSpan { offset: from + (part.offset - offset), ..part };
-        segments.push(Segment::Uploaded { content, content_size, chunk_size, span });
+        segments.push(Segment::Uploaded { blob, blob_size, chunk_size, span });
         next = part.end();
     }
     segments.push(Segment::Hole(span.end() - next));
     segments.retain(|segment| *segment != Segment::Hole(0));
     segments
+}
+
+/// Returns what is left of the ranges `spans` after their first `bytes` bytes.
+pub(super) fn skip(spans: &[FileSpan], mut bytes: u64) -> impl Iterator<Item = FileSpan> {
+    spans.iter().map(move |span| {
+        let skipped = bytes.min(span.length);
+        bytes -= skipped;
+        FileSpan { offset: span.offset + skipped, length: span.length - skipped }
+    })
 }
 
 #[cfg(test)]
@@ -88,12 +118,12 @@ mod tests {
 
     #[test]
     fn a_range_is_split_at_extents_and_holes() {
-        let (content_size, chunk_size) = (1000, ChunkSize::default());
+        let (blob_size, chunk_size) = (1000, ChunkSize::default());
         let extent =
-            |offset, id, from, length| Extent { offset, content: FileId(id), content_size, chunk_size, from, length };
+            |offset, id, from, length| Extent { offset, blob: BlobNumber(id), blob_size, chunk_size, from, length };
         let part = |id, offset, length| Segment::Uploaded {
-            content: FileId(id),
-            content_size,
+            blob: BlobNumber(id),
+            blob_size,
             chunk_size,
             span: FileSpan { offset, length },
         };

@@ -30,8 +30,6 @@ pub(super) struct ChunkFeed<'a, S> {
     first: Option<Chunk>,
     /// The checksums of what an interrupted upload has stored. `None` if this upload resumes none.
     stored: Option<StoredChecksums<'a>>,
-    /// True if the source is empty. There is then no chunk to read.
-    ended: bool,
 }
 
 impl<'a, S: Source> ChunkFeed<'a, S> {
@@ -40,11 +38,10 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
     pub(super) fn new(
         chunker: Chunker<S>,
         resume_state: Arc<ResumeState>,
-        first: Option<Chunk>,
+        first: Chunk,
         stored: Option<StoredChecksums<'a>>,
     ) -> ChunkFeed<'a, S> {
-        let ended = first.is_none();
-        ChunkFeed { chunker, resume_state, first, stored, ended }
+        ChunkFeed { chunker, resume_state, first: Some(first), stored }
     }
 
     /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
@@ -54,9 +51,6 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
 
     /// Waits until there is memory for the next chunk, and returns the chunk. Returns `None` at the end of the source.
     pub(super) async fn next(&mut self) -> Result<Option<NextChunk>, ClientError> {
-        if self.ended {
-            return Ok(None);
-        }
         let next = match self.first.take() {
             Some(first) => Some(first),
             None => self.chunker.next().await?,

@@ -20,7 +20,7 @@ use super::reaction::Reaction;
 use super::report::PendingReports;
 use super::resume_state::ResumeState;
 use crate::error::{ClientError, TransferFailure};
-use dfs_core::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
+use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
 use dfs_core::limit::{CHUNKS_PER_GROUP, PEER_BACKOFF, REPORT_GROUPS_MAX};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
@@ -81,7 +81,7 @@ impl UploadTimeouts {
 /// Decides what one upload does next. The owner reports events and carries out the decisions.
 #[derive(Debug)]
 pub(super) struct UploadPlan {
-    file: FileId,
+    blob: BlobNumber,
     nonce: UploadNonce,
     chunks_total: Option<u64>,
     parallel: usize,
@@ -164,7 +164,7 @@ fn is_due(not_before: Option<Instant>, now: Instant) -> bool {
 impl UploadPlan {
     /// Creates the plan of an upload. `chunks_total` is the number of chunks in the file, if known.
     pub(super) fn new(
-        file: FileId,
+        blob: BlobNumber,
         nonce: UploadNonce,
         chunks_total: Option<u64>,
         parallel: usize,
@@ -172,7 +172,7 @@ impl UploadPlan {
         resume_state: Arc<ResumeState>,
     ) -> UploadPlan {
         UploadPlan {
-            file,
+            blob,
             nonce,
             chunks_total,
             parallel,
@@ -215,7 +215,7 @@ impl UploadPlan {
         let (index, epoch) = (*index, group.wanted?);
         self.placing = Some(index);
         Some(AllocateGroup {
-            file: self.file,
+            blob: self.blob,
             nonce: self.nonce,
             group: index,
             epoch,

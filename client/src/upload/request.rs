@@ -2,9 +2,11 @@
 
 use crate::progress::Progress;
 use crate::settings::PARALLEL_DEFAULT;
+use crate::writer::Replace;
 use dfs_core::name::FileName;
+use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{FileAttributes, Replace};
+use dfs_core::wire::metadata::{FileAttributes, UploadTarget};
 
 /// The name of the new file, and the options of its upload.
 #[derive(Clone, Debug)]
@@ -43,6 +45,54 @@ pub enum Resume {
     SameTime,
     /// Resumes an upload of the same name, size, chunk size and number of copies, whatever its modification time.
     AnyTime,
+}
+
+/// What bytes are uploaded for, and the options of their upload. See [`Client::stage`](crate::Client::stage).
+#[derive(Clone, Debug)]
+pub struct StageRequest<'a> {
+    /// What the bytes are meant for. It selects the number of copies. Only the commit decides where they go.
+    pub target: UploadTarget,
+    /// Expected size in bytes, for a source of unknown size. This is only a hint.
+    pub size_hint: Option<u64>,
+    /// Size of the chunks into which the bytes are split. The last chunk may be smaller.
+    pub chunk_size: ChunkSize,
+    /// Number of copies of each chunk. `None` uses that of the target.
+    pub replication: Option<u8>,
+    /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
+    pub parallel: usize,
+    /// The modification time of the source file. Without it, the upload resumes no other one, and cannot be resumed.
+    pub source_time: Option<FileTime>,
+    /// Whether to resume an interrupted upload of the same source file.
+    pub resume: Resume,
+    /// Receives reports about the progress of the upload.
+    pub progress: &'a dyn Progress,
+}
+
+impl StageRequest<'_> {
+    /// Creates a request with default options.
+    #[must_use]
+    pub fn new(target: UploadTarget) -> Self {
+        StageRequest {
+            target,
+            size_hint: None,
+            chunk_size: ChunkSize::default(),
+            replication: None,
+            parallel: PARALLEL_DEFAULT,
+            source_time: None,
+            resume: Resume::Never,
+            progress: &(),
+        }
+    }
+}
+
+impl<'a> From<&UploadRequest<'a>> for StageRequest<'a> {
+    fn from(request: &UploadRequest<'a>) -> StageRequest<'a> {
+        let UploadRequest { size_hint, chunk_size, replication, parallel, resume, progress, .. } = *request;
+        let target = request.replace.upload_target(request.name.clone().into());
+        // Nobody may take over an append, because another client may be appending the same source.
+        let source_time = (request.replace != Replace::Append).then_some(request.attributes.modified);
+        StageRequest { target, size_hint, chunk_size, replication, parallel, source_time, resume, progress }
+    }
 }
 
 impl UploadRequest<'_> {

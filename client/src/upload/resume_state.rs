@@ -10,16 +10,15 @@
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, Role, UploadNonce};
 use dfs_core::limit::{LOCATE_PAGE_MAX, REPORT_GROUPS_MAX};
 use dfs_core::mask::ChunkMask;
-use dfs_core::name::FileName;
 use dfs_core::resume;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{HeldChunkList, HeldChunks};
 use dfs_core::wire::metadata::{
-    AllocateGroup, GroupPlacement, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage,
+    AllocateGroup, GroupPlacement, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage, UploadTarget,
 };
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -51,9 +50,9 @@ struct IncompleteGroup {
 /// Identifies the interrupted upload that a new upload resumes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InterruptedUpload<'a> {
-    pub(super) name: &'a FileName,
+    pub(super) target: &'a UploadTarget,
     pub(super) nonce: UploadNonce,
-    pub(super) file: FileId,
+    pub(super) blob: BlobNumber,
     pub(super) size: u64,
     pub(super) chunk_size: ChunkSize,
 }
@@ -159,8 +158,8 @@ pub(super) async fn locate(
     count: u32,
 ) -> Result<Vec<UploadGroup>, ClientError> {
     let limit = count.min(u32::try_from(LOCATE_PAGE_MAX).unwrap_or(u32::MAX));
-    let request = LocateUpload { file: interrupted.file, nonce: interrupted.nonce, first, limit };
-    let page: UploadPage = client.leader.ask(&request, Subject::Upload(interrupted.name)).await?;
+    let request = LocateUpload { blob: interrupted.blob, nonce: interrupted.nonce, first, limit };
+    let page: UploadPage = client.leader.ask(&request, Subject::Upload(interrupted.target)).await?;
     let in_order = page.groups.iter().zip(first.0..).all(|(group, index)| group.placement.group == GroupIndex(index));
     if page.groups.is_empty() || page.groups.len() > limit as usize || !in_order {
         return Err(ClientError::InvalidReply("a page of an upload has other groups than requested"));
@@ -229,12 +228,12 @@ async fn report(
 ) -> Result<(), ClientError> {
     let Some((placement, _)) = reports.first() else { return Ok(()) };
     let request = AllocateGroup {
-        file: interrupted.file,
+        blob: interrupted.blob,
         nonce: interrupted.nonce,
         group: placement.group,
         epoch: placement.epoch,
         excluded: Vec::new(),
         reports: reports.into_iter().map(|(_, report)| report).collect(),
     };
-    client.leader.ask(&request, Subject::Upload(interrupted.name)).await.map(drop)
+    client.leader.ask(&request, Subject::Upload(interrupted.target)).await.map(drop)
 }

@@ -1,69 +1,48 @@
 //! Uploads small files, for which the metadata cluster writes one log entry instead of two.
 //!
-//! The client gets storage nodes, sends the only chunk, and stores the file. Whenever that does not work, the file is
+//! The client gets storage nodes, sends the only chunk, and commits it. Whenever that does not work, the file is
 //! uploaded like any other.
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
-use super::staged::{CommitRequest, StagedUpload};
+use super::staged::StagedUpload;
 use super::transfer;
-use super::{Reaction, UploadRequest};
+use super::{Reaction, StageRequest};
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::flow::Admission;
-use dfs_core::id::UploadNonce;
 use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
-use dfs_core::wire::metadata::{
-    ChunkReport, CreateFile, GroupPlacement, PrepareFile, PreparedFile, Replace, StoreFile,
-};
+use dfs_core::wire::metadata::{ChunkReport, GroupPlacement, PrepareBlob, SmallUpload, UploadedBytes};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Returns true if a file with this first chunk is small. `said` is the size of the source in bytes, if it is known.
-pub(super) fn is_small(request: &UploadRequest<'_>, said: Option<u64>, first: Option<&Chunk>) -> bool {
-    let length = first.map_or(0, |chunk| chunk.sums.length);
+/// Returns true if a source with this first chunk is small. `said` is its size in bytes, if it is known.
+pub(super) fn is_small(request: &StageRequest<'_>, said: Option<u64>, first: &Chunk) -> bool {
+    let length = first.sums.length;
     // A pipe has ended if it did not fill the chunk.
     let is_whole = said.map_or(length < request.chunk_size.bytes(), |said| said == length.into());
-    is_whole && length <= SMALL_FILE_BYTES_MAX && !matches!(request.replace, Replace::Seen | Replace::Splice(_))
+    is_whole && length <= SMALL_FILE_BYTES_MAX
 }
 
-/// Sends a small file. Returns `None` if the file must be uploaded in the usual way. `patience` is how long the storage
-/// node may be silent.
+/// Sends a small blob. Returns `None` if it must be uploaded in the usual way. `patience` is how long the storage node may
+/// be silent.
 pub(super) async fn stage(
     client: &ClientContext,
-    request: &UploadRequest<'_>,
-    chunk: Option<&Chunk>,
+    request: &StageRequest<'_>,
+    chunk: &Chunk,
     patience: Duration,
 ) -> Result<Option<StagedUpload>, ClientError> {
-    let subject = Subject::Upload(&request.name);
-    let create = CreateFile {
-        nonce: UploadNonce(client.world.entropy.wide_number()),
-        name: request.name.clone(),
-        chunk_size: request.chunk_size,
-        replication: request.replication,
-        size_hint: Some(chunk.map_or(0, |chunk| chunk.sums.length.into())),
-        attributes: request.attributes,
-        replace: request.replace,
-    };
-    // The permit of the leader expires, so the file waits for its turn first.
-    let admission = client.sending.admit(chunk.map_or(0, |chunk| chunk.sums.length)).await;
-    let (prepare, began) = (PrepareFile { create: create.clone() }, Instant::now());
-    let PreparedFile { replication, placement, permit } = client.leader.ask(&prepare, subject).await?;
-    let report = match chunk {
-        Some(chunk) => match send(client, &placement, chunk, patience, admission).await {
-            Some(report) => Some(report),
-            None => return Ok(None),
-        },
-        None => None,
-    };
-    // Only the client knows that it has not tried to store the file yet. The leader might have to say "outcome unknown".
-    if began.elapsed() > Duration::from_millis(SMALL_FILE_MS) {
-        return Ok(None);
-    }
-    let create = CreateFile { replication: Some(replication), ..create };
-    let store = StoreFile { create, placement, permit, chunk: report, edit: None };
-    Ok(Some(StagedUpload(CommitRequest::Small(Box::new(store)))))
+    let (chunk_size, size) = (request.chunk_size, chunk.sums.length);
+    let prepare = PrepareBlob { target: request.target.clone(), chunk_size, replication: request.replication, size };
+    // The permit of the leader expires, so the chunk waits for its turn first.
+    let admission = client.sending.admit(size).await;
+    let began = Instant::now();
+    let prepared = client.leader.ask(&prepare, Subject::Upload(&request.target)).await?;
+    let report = send(client, &prepared.placement, chunk, patience, admission).await;
+    let report = report.filter(|_| began.elapsed() <= Duration::from_millis(SMALL_FILE_MS));
+    let upload = report.map(|chunk| Box::new(SmallUpload { prepared, chunk_size, chunk }));
+    Ok(upload.map(|upload| StagedUpload(Some(UploadedBytes::Small(upload)))))
 }
 
 /// Sends the only chunk of a file once. Returns `None` if that fails.

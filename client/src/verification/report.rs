@@ -1,6 +1,6 @@
 //! The results of a verification.
 
-use dfs_core::id::{FileId, NodeId};
+use dfs_core::id::{NodeId, Revision};
 use dfs_core::mask::ChunkMask;
 use dfs_core::name::FileName;
 use dfs_core::wire::chunk::CopyState;
@@ -60,8 +60,8 @@ pub struct CopyCounts {
 pub struct AffectedFile {
     /// The name of the file.
     pub name: FileName,
-    /// The id of the file version.
-    pub file: FileId,
+    /// The revision that was verified.
+    pub revision: Revision,
     /// What is wrong with its copies.
     pub problems: CopyProblems,
 }
@@ -146,7 +146,7 @@ impl Verification {
         }
         report.affected_files += 1;
         if report.affected.len() < AFFECTED_FILES_MAX {
-            report.affected.push(AffectedFile { name: info.name.clone(), file: info.file, problems });
+            report.affected.push(AffectedFile { name: info.name.clone(), revision: info.revision(), problems });
         }
     }
 }
@@ -235,7 +235,7 @@ impl CheckedGroup {
 mod tests {
     use super::*;
     use dfs_core::checksum::Digest;
-    use dfs_core::id::{BlobId, Epoch, GroupIndex};
+    use dfs_core::id::{BlobId, BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId};
     use dfs_core::time::WallTime;
     use dfs_core::unit::ChunkSize;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
@@ -252,7 +252,7 @@ mod tests {
             verified: ChunkMask::EMPTY,
         };
         let group = GroupLocations {
-            blob: BlobId { file: FileId(1), random: 2 },
+            blob: BlobId { number: BlobNumber(1), random: 2 },
             group: GroupIndex(0),
             epoch: Epoch::FIRST,
             chunks: vec![ChunkLocation { epoch: Epoch::FIRST, checksum: Digest([1; 32]) }; N],
@@ -290,9 +290,12 @@ mod tests {
     fn a_report_lists_files_with_damaged_copies() {
         let info = FileInfo {
             extended: Default::default(),
-            lineage: Default::default(),
             stored_bytes: 0,
-            file: FileId(1),
+            inode: InodeId(2),
+            commit: CommitNumber(1),
+            changed: WallTime(0).into(),
+            links: 1,
+            blob: Some(BlobNumber(1)),
             name: FileName::new("a").unwrap(),
             size: 100,
             chunk_size: ChunkSize::default(),

@@ -7,7 +7,7 @@ use dfs_core::limit::DELETED_FILES_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
-use dfs_core::wire::metadata::{FileInfo, FileTarget};
+use dfs_core::wire::metadata::{DeleteFile, FileInfo, FileTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::world::{Network, World};
 use parking_lot::Mutex;
@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub fn named(name: &str) -> FileTarget {
-    FileTarget::Name(FileName::new(name).unwrap())
+pub fn named(name: &str) -> FileName {
+    FileName::new(name).unwrap()
 }
 
 pub fn request(name: &str) -> UploadRequest<'_> {
@@ -139,11 +139,11 @@ async fn an_answer_that_is_lost_at_any_step_changes_nothing() {
     let cluster = Cluster::start();
     let client = cluster.client();
     for lost in 1..=2 {
-        let created = cluster.metadata.files_created();
+        let created = cluster.metadata.uploads_opened();
         cluster.metadata.lose_answers(lost);
         let name = format!("file {lost}");
         upload(&client, &name, 20 * 65536).await.unwrap();
-        assert_eq!(cluster.metadata.files_created(), created + 1);
+        assert_eq!(cluster.metadata.uploads_opened(), created + 1);
         cluster.metadata.lose_answers(lost);
         assert_eq!(download(&client, &name).await.unwrap(), content(20 * 65536));
     }
@@ -173,14 +173,16 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = upload(&client, "file", 100).await.unwrap();
-    assert_eq!(client.tree().stat(FileTarget::Id(info.file)).await.unwrap(), info);
-    assert_eq!(client.tree().delete(named("file")).await.unwrap(), info);
+    assert_eq!(client.tree().stat(FileTarget::Inode(info.inode)).await.unwrap(), info);
+    assert_eq!(client.tree().delete(named("file"), None).await.unwrap(), FileInfo { links: 0, ..info.clone() });
     for error in [client.tree().stat(named("file")).await.map(|_| ()), download(&client, "file").await.map(|_| ())] {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
         assert!(error.to_string().contains("no such file: file"), "{error}");
     }
-    let error = client.tree().locate_page(info.file, info.file, dfs_core::id::GroupIndex(0)).await.unwrap_err();
+    client.tree().purge("file", true).await.unwrap();
+    let error =
+        client.tree().locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0)).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
     let error = client.admin().status().await.unwrap_err();
     assert!(matches!(error, ClientError::Refused(Refusal::UnknownMethod)), "{error}");
@@ -206,9 +208,11 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     assert_eq!(cluster.metadata.entries(), entries + 3, "one for many files");
     assert_eq!(client.tree().list("").next().await.unwrap().unwrap(), other);
 
-    // The fake cluster does not remember replies: a repeated deletion finds no file.
+    // A repeated deletion gets the first result, and another one finds no file.
+    let listed = vec![DeleteFile { path: other.name.into(), expected: Some(other.inode) }];
     cluster.metadata.lose_answers(1);
-    assert_eq!(client.tree().delete_listed("a", vec![other.file]).await.unwrap(), []);
+    assert_eq!(client.tree().delete_listed(listed.clone()).await.unwrap(), [true]);
+    assert_eq!(client.tree().delete_listed(listed).await.unwrap(), [false]);
     assert_eq!(cluster.metadata.entries(), entries + 5);
 }
 

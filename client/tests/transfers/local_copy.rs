@@ -45,7 +45,7 @@ async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
 }
 
 #[tokio::test]
-async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_version_that_is_gone_is_an_error() {
+async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_gone_is_an_error() {
     struct Failing(Cursor<Vec<u8>>);
     impl Read for Failing {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -62,13 +62,14 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_version_that_is_go
     let info = put(&client).await;
     let copy = Failing(Cursor::new(content(LENGTH).to_vec()));
     assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), 2 * CHUNK as u64);
-    client.tree().delete(named("file")).await.unwrap();
+    client.tree().delete(named("file"), None).await.unwrap();
+    client.tree().purge("file", true).await.unwrap();
     let error = client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn the_rest_of_a_version_is_read_without_what_comes_before() {
+async fn the_rest_of_a_revision_is_read_without_what_comes_before() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let info = put(&client).await;

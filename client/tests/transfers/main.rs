@@ -1,13 +1,16 @@
 //! Tests of the client against a fake cluster in memory over real network endpoints, with and without faults.
 
+mod committing;
 mod fake;
 mod finding;
 mod first_page;
 mod hedging;
 mod local_copy;
 mod metadata;
+mod namespace;
 mod ranges;
 mod reading;
+mod restoring;
 mod resuming;
 mod storage;
 mod writing;

@@ -1,7 +1,8 @@
 //! A fake metadata cluster in memory. All its nodes share one map, which contains what a real leader would commit.
 
+use crate::namespace::Namespace;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, ChunkIndex, ClusterId, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
+use dfs_core::id::{BlobId, BlobNumber, ChunkIndex, ClusterId, Epoch, GroupIndex, NodeId, RequestId, UploadNonce};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::mask::ChunkMask;
 use dfs_core::quorum::WriteQuorum;
@@ -9,23 +10,16 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::Token;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkLocation, CommitFile, CreateFile, CreatedFile, DeleteFile, DeleteFiles, EntryPage, FileInfo,
-    FileTarget, FoundUpload, GroupHolder, GroupLocations, GroupPage, GroupPlacement, GroupReport, Leadership,
-    ListEntry, ListFiles, LocateGroups, LocateUpload, Once, OpenFile, OpenedFile, PrepareFile, PreparedFile,
-    RecordedChunk, ResumeUpload, ResumedUpload, ShowTime, StatFile, StoreFile, UploadDifference, UploadGroup,
-    UploadPage, WhoLeads,
-};
+use dfs_core::wire::metadata::*;
 use dfs_core::wire::{NodeAddress, Request};
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
 use dfs_transport::world::World;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::any::Any;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Number of files in one page of a listing. This is small, so that tests need several pages.
-const PAGE: usize = 2;
 const REPLICATION: u8 = 3;
 const QUORUM: u8 = 2;
 /// The fake storage nodes do not check tokens.
@@ -37,6 +31,7 @@ pub struct Metadata {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     leader: Option<NodeId>,
     /// Number of replies to lose after their requests have been carried out.
@@ -44,17 +39,25 @@ struct State {
     /// Number of requests that changed something. In a real cluster, each would be an entry of the Raft log.
     entries: u32,
     created: u64,
-    /// Number of ids that were given out for small files.
+    /// Number of blob numbers that were given out for small blobs.
     prepared: u64,
-    files: BTreeMap<FileId, File>,
+    blobs: BTreeMap<BlobNumber, Blob>,
+    namespace: Namespace,
+    /// The results of the requests with a key.
+    results: BTreeMap<RequestId, Box<dyn Any + Send>>,
+    /// All commits that have arrived, and what happens to the next ones.
+    commits: Vec<Once<Commit>>,
+    refusals: VecDeque<Refusal>,
+    /// If true, a duplicate of the next refused commit is executed right after the refusal.
+    has_duplicate: bool,
+    time_requests: u32,
 }
 
-struct File {
-    create: CreateFile,
+struct Blob {
+    /// Absent for a small blob, and after the commit.
+    create: Option<CreateBlob>,
     groups: BTreeMap<GroupIndex, GroupPlacement>,
     chunks: BTreeMap<ChunkIndex, Copies>,
-    committed: Option<FileInfo>,
-    deleted: bool,
 }
 
 struct Copies {
@@ -67,7 +70,7 @@ struct Copies {
 impl Metadata {
     pub fn new(members: Vec<NodeAddress>, nodes: Vec<NodeAddress>) -> Metadata {
         let leader = Some(members[0].node);
-        let state = State { leader, answers_to_lose: 0, entries: 0, created: 0, prepared: 0, files: BTreeMap::new() };
+        let state = State { leader, ..State::default() };
         Metadata { members, nodes, state: Mutex::new(state) }
     }
 
@@ -87,14 +90,40 @@ impl Metadata {
         self.state.lock().entries
     }
 
-    pub fn files_created(&self) -> u64 {
+    /// Refuses the next commits. With `has_duplicate`, a duplicate of the first one is executed right after its refusal.
+    pub fn refuse_commits(&self, refusals: impl IntoIterator<Item = Refusal>, has_duplicate: bool) {
+        let mut state = self.state.lock();
+        (state.refusals, state.has_duplicate) = (refusals.into_iter().collect(), has_duplicate);
+    }
+
+    /// Returns the commits that have arrived since the last call.
+    pub fn take_commits(&self) -> Vec<Once<Commit>> {
+        std::mem::take(&mut self.state.lock().commits)
+    }
+
+    pub fn time_requests(&self) -> u32 {
+        self.state.lock().time_requests
+    }
+
+    fn time(&self) -> ClusterTime {
+        self.state.lock().time_requests += 1;
+        self.who_leads().cluster_time
+    }
+
+    /// Reads or changes the files and directories.
+    pub fn with<T>(&self, act: impl FnOnce(&mut Namespace) -> T) -> T {
+        act(&mut self.state.lock().namespace)
+    }
+
+    /// Returns the number of uploads that were opened. Small blobs need none.
+    pub fn uploads_opened(&self) -> u64 {
         self.state.lock().created
     }
 
     /// Returns the highest epoch of all groups of chunks. The epoch rises when a group gets other storage nodes.
     pub fn highest_epoch(&self) -> Epoch {
         let state = self.state.lock();
-        let groups = state.files.values().flat_map(|file| file.groups.values());
+        let groups = state.blobs.values().flat_map(|blob| blob.groups.values());
         groups.map(|group| group.epoch).max().unwrap()
     }
 
@@ -114,64 +143,31 @@ impl Metadata {
         }
     }
 
-    fn create(&self, request: CreateFile) -> Result<CreatedFile, Refusal> {
+    fn create(&self, request: CreateBlob) -> Result<CreatedBlob, Refusal> {
         let mut state = self.state.lock();
-        let again = state.files.iter().find(|(_, file)| file.create.nonce == request.nonce);
-        if let Some((file, known)) = again {
+        if let Some((blob, known)) = state.blobs.iter().find(|(_, blob)| blob.has_nonce(request.nonce)) {
             let first_group = known.groups.get(&GroupIndex(0)).cloned();
-            return Ok(CreatedFile { file: *file, replication: REPLICATION, first_group });
+            return Ok(CreatedBlob { blob: *blob, replication: REPLICATION, first_group });
         }
-        if state.find(&FileTarget::Name(request.name.clone())).is_some() {
-            return Err(Refusal::NameExists);
-        }
+        state.check_target(&request.target)?;
         state.entries += 1;
         state.created += 1;
-        let file = FileId(state.created);
-        let first_group = (request.size_hint != Some(0)).then(|| self.place(file, GroupIndex(0), Epoch::FIRST, &[]));
-        let groups = first_group.clone().map(|group| (GroupIndex(0), group)).into_iter().collect();
-        let opened = File { create: request, groups, chunks: BTreeMap::new(), committed: None, deleted: false };
-        state.files.insert(file, opened);
-        Ok(CreatedFile { file, replication: REPLICATION, first_group })
+        let blob = BlobNumber(state.created);
+        let first_group = self.place(blob, GroupIndex(0), Epoch::FIRST, &[]);
+        let groups = BTreeMap::from([(GroupIndex(0), first_group.clone())]);
+        state.blobs.insert(blob, Blob { create: Some(request), groups, chunks: BTreeMap::new() });
+        Ok(CreatedBlob { blob, replication: REPLICATION, first_group: Some(first_group) })
     }
 
-    fn prepare(&self, request: &PrepareFile) -> Result<PreparedFile, Refusal> {
+    fn prepare(&self, request: &PrepareBlob) -> Result<PreparedBlob, Refusal> {
         let mut state = self.state.lock();
-        if state.find(&FileTarget::Name(request.create.name.clone())).is_some() {
-            return Err(Refusal::NameExists);
-        }
+        state.check_target(&request.target)?;
         state.prepared += 1;
-        let file = FileId(1_000_000 + state.prepared);
-        let mut placement = self.place(file, GroupIndex(0), Epoch::FIRST, &[]);
-        if request.create.size_hint == Some(0) {
-            placement.nodes.clear();
-        }
-        Ok(PreparedFile { replication: REPLICATION, placement, permit: TOKEN })
+        let placement = self.place(BlobNumber(1_000_000 + state.prepared), GroupIndex(0), Epoch::FIRST, &[]);
+        Ok(PreparedBlob { replication: REPLICATION, placement, permit: TOKEN })
     }
 
-    fn store(&self, request: StoreFile) -> Result<FileInfo, Refusal> {
-        let StoreFile { create, placement, chunk, .. } = request;
-        let mut state = self.state.lock();
-        let file = placement.blob.file;
-        if let Some(info) = state.files.get(&file).and_then(|known| known.committed.clone()) {
-            return Ok(info);
-        }
-        if state.find(&FileTarget::Name(create.name.clone())).is_some() {
-            return Err(Refusal::NameExists);
-        }
-        let size = chunk.as_ref().map_or(0, |chunk| chunk.length.into());
-        let report = GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: chunk.into_iter().collect() };
-        let groups = BTreeMap::from([(GroupIndex(0), placement)]);
-        let info = info(file, &create, size);
-        let mut stored =
-            File { create, groups, chunks: BTreeMap::new(), committed: Some(info.clone()), deleted: false };
-        stored.take(&[report])?;
-        state.entries += 1;
-        state.created += 1;
-        state.files.insert(file, stored);
-        Ok(info)
-    }
-
-    fn place(&self, file: FileId, group: GroupIndex, epoch: Epoch, excluded: &[NodeId]) -> GroupPlacement {
+    fn place(&self, number: BlobNumber, group: GroupIndex, epoch: Epoch, excluded: &[NodeId]) -> GroupPlacement {
         let good = self.nodes.iter().filter(|node| !excluded.contains(&node.node));
         let mut nodes: Vec<NodeAddress> = good.copied().take(usize::from(REPLICATION)).collect();
         let rest = self.nodes.iter().filter(|node| excluded.contains(&node.node)).copied();
@@ -180,41 +176,40 @@ impl Metadata {
         let tokens = vec![TOKEN; nodes.len()];
         let chunk_size = ChunkSize::default();
         let (write_quorum, domains) = (WriteQuorum::anywhere(QUORUM), vec![Default::default(); nodes.len()]);
-        GroupPlacement { blob: blob(file), group, epoch, chunk_size, write_quorum, nodes, domains, tokens }
+        let blob = BlobId { number, random: number.0 ^ 0x5eed };
+        GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens }
     }
 
     fn allocate(&self, request: AllocateGroup) -> Result<GroupPlacement, Refusal> {
         let mut state = self.state.lock();
-        let file = state.open(request.file, request.nonce)?;
-        if let Some(known) = file.groups.get(&request.group)
+        let blob = state.open(request.blob, request.nonce)?;
+        if let Some(known) = blob.groups.get(&request.group)
             && known.epoch >= request.epoch
         {
             let known = known.clone();
             if !request.reports.is_empty() {
-                file.take(&request.reports)?;
+                blob.take(&request.reports)?;
                 state.entries += 1;
             }
             return Ok(known);
         }
-        file.take(&request.reports)?;
-        let placement = self.place(request.file, request.group, request.epoch, &request.excluded);
-        file.groups.insert(request.group, placement.clone());
+        blob.take(&request.reports)?;
+        let placement = self.place(request.blob, request.group, request.epoch, &request.excluded);
+        blob.groups.insert(request.group, placement.clone());
         state.entries += 1;
         Ok(placement)
     }
 
     fn resume(&self, request: &ResumeUpload) -> Result<FoundUpload, Refusal> {
         let mut state = self.state.lock();
-        if state.find(&FileTarget::Name(request.name.clone())).is_some() {
-            return Err(Refusal::NameExists);
-        }
-        let newest =
-            state.files.iter_mut().rev().find(|(_, file)| file.create.name == request.name && file.committed.is_none());
-        let Some((id, file)) = newest else { return Ok(FoundUpload::Nothing) };
-        let create = &file.create;
+        state.check_target(&request.target)?;
+        let fits = |blob: &Blob| blob.create.as_ref().is_some_and(|create| create.target == request.target);
+        let newest = state.blobs.iter_mut().rev().find(|(_, blob)| fits(blob));
+        let Some((id, blob)) = newest else { return Ok(FoundUpload::Nothing) };
+        let create = blob.create.as_mut().unwrap();
         let difference = if create.size_hint != Some(request.size) {
             Some(UploadDifference::Size)
-        } else if create.attributes.modified != request.attributes.modified {
+        } else if create.source_time != Some(request.source_time) {
             Some(UploadDifference::Modified)
         } else if create.chunk_size != request.chunk_size {
             Some(UploadDifference::ChunkSize)
@@ -224,11 +219,11 @@ impl Metadata {
         if let Some(difference) = difference {
             return Ok(FoundUpload::Other(difference));
         }
-        let (groups, reported) = (file.groups.len(), file.chunks.len() as u64);
+        let (groups, reported) = (blob.groups.len(), blob.chunks.len() as u64);
         let resumed =
-            ResumedUpload { file: *id, replication: REPLICATION, groups: u32::try_from(groups).unwrap(), reported };
-        if file.create.nonce != request.nonce {
-            file.create.nonce = request.nonce;
+            ResumedUpload { blob: *id, replication: REPLICATION, groups: u32::try_from(groups).unwrap(), reported };
+        if create.nonce != request.nonce {
+            create.nonce = request.nonce;
             state.entries += 1;
         }
         Ok(FoundUpload::Resumed(resumed))
@@ -236,11 +231,11 @@ impl Metadata {
 
     fn locate_upload(&self, request: &LocateUpload) -> Result<UploadPage, Refusal> {
         let mut state = self.state.lock();
-        let file = state.open(request.file, request.nonce)?;
+        let blob = state.open(request.blob, request.nonce)?;
         // Pages are short, so that clients must request the rest.
-        let groups = file.groups.range(request.first..).take(request.limit.min(2) as usize);
+        let groups = blob.groups.range(request.first..).take(request.limit.min(2) as usize);
         let groups = groups.map(|(index, placement)| {
-            let chunks = file.chunks.range(index.chunk(0)..=index.chunk(CHUNKS_PER_GROUP - 1));
+            let chunks = blob.chunks.range(index.chunk(0)..=index.chunk(CHUNKS_PER_GROUP - 1));
             let recorded = |(index, copies): (&ChunkIndex, &Copies)| RecordedChunk {
                 index: *index,
                 epoch: copies.epoch,
@@ -252,111 +247,100 @@ impl Metadata {
         Ok(UploadPage { groups: groups.collect() })
     }
 
-    fn commit(&self, request: CommitFile) -> Result<FileInfo, Refusal> {
+    /// Executes a request unless its result is known.
+    fn once<R, T: Clone + Send + 'static>(
+        &self,
+        Once { key, request }: Once<R>,
+        execute: impl FnOnce(&mut State, RequestKey, R) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let mut state = self.state.lock();
-        let file = state.open(request.file, request.nonce)?;
-        if let Some(known) = &file.committed {
-            return Ok(known.clone());
+        if let Some(known) = state.results.get(&key.id) {
+            return Ok(known.downcast_ref::<T>().unwrap().clone());
         }
-        file.take(&request.reports)?;
-        let expected = file.create.chunk_size.chunk_count(request.size);
-        let reported = file.chunks.len() as u64;
-        if reported != expected {
-            return Err(Refusal::Incomplete { reported, expected });
-        }
-        let info = info(request.file, &file.create, request.size);
-        file.committed = Some(info.clone());
+        let result = execute(&mut state, key, request)?;
         state.entries += 1;
-        Ok(info)
+        state.results.insert(key.id, Box::new(result.clone()));
+        Ok(result)
     }
 
-    fn list(&self, request: &ListFiles) -> EntryPage {
-        let state = self.state.lock();
-        let mut files: Vec<FileInfo> = state
-            .visible()
-            .filter(|info| info.name.as_str().starts_with(&request.prefix))
-            .filter(|info| request.after.as_ref().is_none_or(|after| info.name.as_str() > after.as_str()))
-            .cloned()
-            .collect();
-        files.sort_by(|a, b| a.name.cmp(&b.name));
-        let more = files.len() > PAGE;
-        files.truncate(PAGE);
-        EntryPage { entries: files.into_iter().map(ListEntry::File).collect(), more }
+    fn commit(&self, request: Once<Commit>) -> Result<Committed, Refusal> {
+        let (refusal, has_duplicate) = {
+            let mut state = self.state.lock();
+            state.commits.push(request.clone());
+            (state.refusals.pop_front(), std::mem::take(&mut state.has_duplicate))
+        };
+        let Some(refusal) = refusal else { return self.once(request, State::commit) };
+        if has_duplicate {
+            self.once(request, State::commit).unwrap();
+        }
+        Err(refusal)
     }
 
     fn locate(&self, request: &LocateGroups) -> Result<GroupPage, Refusal> {
         let state = self.state.lock();
-        let file = state.files.get(&request.file).filter(|file| !file.deleted).ok_or(Refusal::NotFound)?;
-        let last = file.chunks.keys().next_back().ok_or(Refusal::NotFound)?.group().0;
+        let blob = state.blobs.get(&request.blob).filter(|_| state.namespace.uses(request.inode, request.blob));
+        let blob = blob.ok_or(Refusal::NotFound)?;
+        let last = blob.chunks.keys().next_back().ok_or(Refusal::NotFound)?.group().0;
         // Pages are short, so that clients must request the rest.
         let groups = (request.first.0..=last).take(request.limit.min(2) as usize);
-        let groups = groups.map(|group| file.locate(GroupIndex(group))).collect();
+        let groups = groups.map(|group| blob.locate(GroupIndex(group))).collect();
         Ok(GroupPage { groups, addresses: self.nodes.clone(), tokens: vec![TOKEN; self.nodes.len()] })
-    }
-
-    fn delete(&self, request: &DeleteFile) -> Result<FileInfo, Refusal> {
-        let mut state = self.state.lock();
-        let info = state.find(&request.target).cloned().ok_or(Refusal::NotFound)?;
-        if let Some(file) = state.files.get_mut(&info.file) {
-            file.deleted = true;
-        }
-        state.entries += 1;
-        Ok(info)
-    }
-
-    fn delete_files(&self, request: &DeleteFiles) -> Vec<FileId> {
-        let mut state = self.state.lock();
-        state.entries += 1;
-        let mut deleted = Vec::new();
-        for id in &request.files {
-            if let Some(file) = state.files.get_mut(id).filter(|file| !file.deleted) {
-                assert!(file.create.name.as_str().starts_with(&request.prefix));
-                file.deleted = true;
-                deleted.push(*id);
-            }
-        }
-        deleted
-    }
-}
-
-/// Returns the id of the content of a file version.
-fn blob(file: FileId) -> BlobId {
-    BlobId { file, random: file.0 ^ 0x5eed }
-}
-
-fn info(file: FileId, create: &CreateFile, size: u64) -> FileInfo {
-    FileInfo {
-        extended: Default::default(),
-        lineage: Default::default(),
-        stored_bytes: 0,
-        file,
-        name: create.name.clone(),
-        size,
-        chunk_size: create.chunk_size,
-        replication: REPLICATION,
-        attributes: create.attributes,
-        extents: 0,
     }
 }
 
 impl State {
-    fn visible(&self) -> impl Iterator<Item = &FileInfo> {
-        self.files.values().filter(|file| !file.deleted).filter_map(|file| file.committed.as_ref())
+    fn check_target(&self, target: &UploadTarget) -> Result<(), Refusal> {
+        match target {
+            UploadTarget::Create(path) if self.namespace.find(&FileTarget::Path(path.clone())).is_some() => {
+                Err(Refusal::NameExists)
+            }
+            _ => Ok(()),
+        }
     }
 
-    fn find(&self, target: &FileTarget) -> Option<&FileInfo> {
-        self.visible().find(|info| match target {
-            FileTarget::Name(name) => info.name == *name,
-            FileTarget::Id(file) => info.file == *file,
-        })
+    fn open(&mut self, blob: BlobNumber, nonce: UploadNonce) -> Result<&mut Blob, Refusal> {
+        self.blobs.get_mut(&blob).filter(|blob| blob.has_nonce(nonce)).ok_or(Refusal::UploadGone)
     }
 
-    fn open(&mut self, file: FileId, nonce: UploadNonce) -> Result<&mut File, Refusal> {
-        self.files.get_mut(&file).filter(|file| file.create.nonce == nonce).ok_or(Refusal::UploadGone)
+    fn commit(&mut self, key: RequestKey, commit: Commit) -> Result<Committed, Refusal> {
+        let uploaded = match &commit.upload {
+            None => None,
+            Some(UploadedBytes::Small(small)) => {
+                let placement = small.prepared.placement.clone();
+                let (number, groups) = (placement.blob.number, BTreeMap::from([(GroupIndex(0), placement)]));
+                let mut blob = Blob { create: None, groups, chunks: BTreeMap::new() };
+                blob.take(&[GroupReport {
+                    group: GroupIndex(0),
+                    epoch: Epoch::FIRST,
+                    chunks: vec![small.chunk.clone()],
+                }])?;
+                self.blobs.insert(number, blob);
+                Some((number, small.chunk.length.into(), small.chunk_size))
+            }
+            Some(UploadedBytes::Open(upload)) => {
+                let blob = self.open(upload.blob, upload.nonce)?;
+                blob.take(&upload.reports)?;
+                let chunk_size = blob.create.as_ref().unwrap().chunk_size;
+                let (reported, expected) = (blob.chunks.len() as u64, chunk_size.chunk_count(upload.size));
+                if reported != expected {
+                    return Err(Refusal::Incomplete { reported, expected });
+                }
+                Some((upload.blob, upload.size, chunk_size))
+            }
+        };
+        let whole =
+            |(blob, length, chunk_size)| Extent { offset: 0, blob, blob_size: length, chunk_size, from: 0, length };
+        let committed = self.namespace.commit(key, commit.with_upload(uploaded.map(whole)))?;
+        uploaded.and_then(|(blob, ..)| self.blobs.get_mut(&blob)?.create.take());
+        Ok(committed)
     }
 }
 
-impl File {
+impl Blob {
+    fn has_nonce(&self, nonce: UploadNonce) -> bool {
+        self.create.as_ref().is_some_and(|create| create.nonce == nonce)
+    }
+
     fn take(&mut self, reports: &[GroupReport]) -> Result<(), Refusal> {
         for report in reports {
             let placement = self.groups.get(&report.group).ok_or(Refusal::BadReport)?;
@@ -411,43 +395,47 @@ impl Dispatch for Member {
         let metadata = Arc::clone(&self.metadata);
         let node = self.node;
         self.world.scope.spawn(async move {
+            let (metadata, leading) = (&*metadata, Some(node));
+            /// Serves a request that must take effect once, with a method of the namespace.
+            macro_rules! change {
+                ($method:ident) => {
+                    answer(inbound, metadata, leading, |r| {
+                        metadata.once(r, |state, key, r| state.namespace.$method(key, r))
+                    })
+                    .await
+                };
+            }
+            let stat = |target| metadata.state.lock().namespace.stat(&target);
             match inbound.method {
-                WhoLeads::METHOD => answer::<WhoLeads>(inbound, &metadata, None, |_| Ok(metadata.who_leads())).await,
-                ShowTime::METHOD => {
-                    answer::<ShowTime>(inbound, &metadata, Some(node), |_| Ok(metadata.who_leads().cluster_time)).await;
-                }
-                CreateFile::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.create(r)).await,
-                AllocateGroup::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.allocate(r)).await,
-                PrepareFile::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.prepare(&r)).await,
-                StoreFile::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.store(r)).await,
-                CommitFile::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.commit(r)).await,
-                ResumeUpload::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.resume(&r)).await,
-                LocateUpload::METHOD => {
-                    answer(inbound, &metadata, Some(node), |r| metadata.locate_upload(&r)).await;
-                }
-                StatFile::METHOD => {
-                    let find = |r: StatFile| metadata.state.lock().find(&r.target).cloned().ok_or(Refusal::NotFound);
-                    answer(inbound, &metadata, Some(node), find).await;
-                }
+                WhoLeads::METHOD => answer::<WhoLeads>(inbound, metadata, None, |_| Ok(metadata.who_leads())).await,
+                ShowTime::METHOD => answer::<ShowTime>(inbound, metadata, leading, |_| Ok(metadata.time())).await,
+                CreateBlob::METHOD => answer(inbound, metadata, leading, |r| metadata.create(r)).await,
+                AllocateGroup::METHOD => answer(inbound, metadata, leading, |r| metadata.allocate(r)).await,
+                PrepareBlob::METHOD => answer(inbound, metadata, leading, |r| metadata.prepare(&r)).await,
+                Once::<Commit>::METHOD => answer(inbound, metadata, leading, |r| metadata.commit(r)).await,
+                ResumeUpload::METHOD => answer(inbound, metadata, leading, |r| metadata.resume(&r)).await,
+                LocateUpload::METHOD => answer(inbound, metadata, leading, |r| metadata.locate_upload(&r)).await,
+                LocateGroups::METHOD => answer(inbound, metadata, leading, |r| metadata.locate(&r)).await,
+                StatFile::METHOD => answer(inbound, metadata, leading, |r: StatFile| stat(r.target)).await,
                 OpenFile::METHOD => {
-                    let find = |r: OpenFile| metadata.state.lock().find(&r.target).cloned().ok_or(Refusal::NotFound);
-                    let open = |r| Ok(OpenedFile { file: find(r)?, locations: GroupPage::default() });
-                    answer(inbound, &metadata, Some(node), open).await;
+                    let open = |r: OpenFile| Ok(OpenedFile { file: stat(r.target)?, locations: GroupPage::default() });
+                    answer(inbound, metadata, leading, open).await;
                 }
-                ListFiles::METHOD => answer(inbound, &metadata, Some(node), |r| Ok(metadata.list(&r))).await,
-                LocateGroups::METHOD => answer(inbound, &metadata, Some(node), |r| metadata.locate(&r)).await,
-                Once::<DeleteFile>::METHOD => {
-                    answer(inbound, &metadata, Some(node), |r: Once<DeleteFile>| metadata.delete(&r.request)).await
+                FindEntry::METHOD => {
+                    answer(inbound, metadata, leading, |r: FindEntry| Ok(metadata.with(|it| it.find(&r.target)))).await;
                 }
-                Once::<DeleteFiles>::METHOD => {
-                    answer(
-                        inbound,
-                        &metadata,
-                        Some(node),
-                        |r: Once<DeleteFiles>| Ok(metadata.delete_files(&r.request)),
-                    )
-                    .await;
+                ListFiles::METHOD => answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list(&r)))).await,
+                ListDeleted::METHOD => {
+                    answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list_deleted(&r)))).await
                 }
+                ListExtents::METHOD => answer(inbound, metadata, leading, |r| metadata.with(|it| it.extents(&r))).await,
+                Once::<DeleteFile>::METHOD => change!(delete),
+                Once::<DeleteFiles>::METHOD => change!(delete_files),
+                Once::<MakeDirectory>::METHOD => change!(make_directory),
+                Once::<RemoveDirectory>::METHOD => change!(remove_directory),
+                Once::<MakeLink>::METHOD => change!(link),
+                Once::<SetAttributes>::METHOD => change!(set_attributes),
+                Once::<Purge>::METHOD => change!(purge),
                 _ => drop(inbound.into_exchange().refuse(Refusal::UnknownMethod).await),
             }
         });

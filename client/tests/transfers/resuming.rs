@@ -94,7 +94,7 @@ async fn an_upload_that_broke_off_at_half_sends_only_the_rest() {
     let before = received(&cluster);
     let (client, progress) = (cluster.client(), RecordedProgress::default());
     let info = client.upload(content(SIZE), resuming(Resume::SameTime, &progress)).await.unwrap();
-    assert_eq!((info.size, cluster.metadata.files_created()), (SIZE as u64, 1));
+    assert_eq!((info.size, cluster.metadata.uploads_opened()), (SIZE as u64, 1));
     assert_eq!(download(&client, "file").await.unwrap(), content(SIZE));
     let left = progress.left.lock().unwrap();
     // All acknowledged chunks are stored. Chunks that were being sent may be stored too.
@@ -174,7 +174,7 @@ async fn another_source_or_other_parameters_start_over_and_say_so() {
     let later = UploadRequest { attributes: WallTime(6).into(), ..resuming(Resume::SameTime, &progress) };
     client.upload(content(SIZE), later).await.unwrap();
     assert_eq!(*progress.restarted.lock(), Some(UploadDifference::Modified));
-    assert_eq!((progress.chunks_left(), cluster.metadata.files_created()), (None, 2));
+    assert_eq!((progress.chunks_left(), cluster.metadata.uploads_opened()), (None, 2));
     assert_eq!(progress.advanced.into_inner(), SIZE as u64);
     assert_eq!(download(&client, "file").await.unwrap(), content(SIZE));
 }
@@ -187,7 +187,7 @@ async fn another_source_of_the_same_size_and_time_starts_over_if_its_first_chunk
     let (client, progress) = (cluster.client(), RecordedProgress::default());
     client.upload(changed.clone(), resuming(Resume::SameTime, &progress)).await.unwrap();
     assert!(download(&client, "file").await.unwrap() == changed, "two sources are not mixed");
-    assert_eq!((progress.chunks_left(), cluster.metadata.files_created()), (None, 2));
+    assert_eq!((progress.chunks_left(), cluster.metadata.uploads_opened()), (None, 2));
     assert_eq!((progress.other_bytes.into_inner(), progress.advanced.into_inner()), (1, SIZE as u64));
 }
 
@@ -197,7 +197,7 @@ async fn an_upload_that_is_not_asked_to_resume_does_not() {
     half(&cluster).await;
     let (client, progress) = (cluster.client(), RecordedProgress::default());
     client.upload(content(SIZE), resuming(Resume::Never, &progress)).await.unwrap();
-    assert_eq!((progress.chunks_left(), cluster.metadata.files_created()), (None, 2));
+    assert_eq!((progress.chunks_left(), cluster.metadata.uploads_opened()), (None, 2));
 }
 
 #[tokio::test]
@@ -230,7 +230,7 @@ async fn every_lost_answer_of_a_resumed_upload_ends_in_success_once() {
         let (client, progress) = (cluster.client(), RecordedProgress::default());
         client.upload(content(SIZE), resuming(Resume::SameTime, &progress)).await.unwrap();
         assert!(progress.chunks_left().unwrap() >= CHUNKS as u64 / 2 - 1, "{lost}");
-        assert_eq!(cluster.metadata.files_created(), 1, "{lost}");
+        assert_eq!(cluster.metadata.uploads_opened(), 1, "{lost}");
         assert_eq!(download(&client, "file").await.unwrap(), content(SIZE), "{lost}");
     }
 }

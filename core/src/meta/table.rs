@@ -1,18 +1,22 @@
-//! Typed tables in the ordered map of byte strings. [`tables`](super::tables) lists all of them.
+//! Typed tables in the ordered map of byte strings. [`tables`](super::state::tables) lists all of them.
 //!
 //! A key is the number of its table, followed by the parts of the [`Key`]. A value is the version of its [`Record`], followed
 //! by postcard. Decoding never panics, and fails with a [`DamagedRecord`] unless the bytes are exactly one valid row.
 
+mod error;
 mod key;
+mod page;
 mod queue;
 mod range;
+mod view;
 
+pub use error::{DamagedRecord, MetadataError, StateError};
 pub use key::Key;
+pub use page::PageBudget;
 pub use queue::{Queue, QueueBounds};
 pub use range::{KeyRange, RowScan};
+pub use view::{Changes, Pairs, StateOverlay, StateReader};
 
-use super::error::{DamagedRecord, StateError};
-use super::view::{StateOverlay, StateReader};
 use crate::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

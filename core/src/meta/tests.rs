@@ -1,6 +1,8 @@
 //! The state machine on a map in memory, and requests for it.
 
 mod budget;
+mod client;
+mod consistency;
 mod copies;
 mod cost;
 mod decoding;
@@ -11,44 +13,54 @@ mod extent;
 mod group_facts;
 mod group_index;
 mod history;
+mod identity;
 mod inventory;
+mod layers;
 mod level;
+mod link;
 mod listing;
 mod membership;
+mod merge;
 mod model;
 mod oracle;
 mod overlay;
 mod proof;
+mod purge;
 mod receipts;
 mod reclaim;
 mod recovery;
+mod refused_commit;
 mod removal;
 mod rename;
 mod reports;
 mod resume;
 mod small_file;
+mod start;
 mod surplus;
+mod times;
+mod trash;
 mod upload;
 mod version;
 
+use super::state::*;
 use super::table::Record;
-use super::tables::*;
 use super::*;
 use crate::checksum::Digest;
 use crate::id::{
-    BlobId, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, FileId, GroupIndex, Incarnation, NodeId, RequestId, StoreId,
-    UploadNonce,
+    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation, InodeId, NodeId,
+    OperationId, RequestId, Revision, StoreId, UploadNonce,
 };
 use crate::name::FileName;
 use crate::position::LeadershipId;
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
-use crate::time::{ClusterTime, WallTime};
+use crate::time::{ClusterTime, FileTime, WallTime};
 use crate::token::TokenSecret;
 use crate::unit::ChunkSize;
 use crate::wire;
 use crate::wire::metadata::*;
+use client::*;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -58,6 +70,9 @@ use std::ops::Bound;
 pub const CHUNK: u32 = 65_536;
 /// The random part of all blob ids.
 pub const RANDOM: u64 = u64::MAX - 77;
+
+/// The wall time at cluster time zero, and the modification time of all sources.
+const START: WallTime = WallTime(1_700_000_000_000);
 
 /// A state in memory that counts reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,7 +95,7 @@ impl StateReader for Memory {
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
         self.scan_limit_max.set(self.scan_limit_max.get().max(limit));
-        if view::is_empty(start, end) {
+        if is_empty(start, end) {
             return Ok(Pairs::new());
         }
         let range = self.pairs.range::<[u8], _>((start, end)).take(limit);
@@ -89,6 +104,15 @@ impl StateReader for Memory {
         let passed = self.deleted.range::<[u8], _>((start, last.map_or(end, |(last, _)| Bound::Included(last))));
         self.touched.set(self.touched.get() + found.len() + passed.count());
         Ok(found)
+    }
+}
+
+/// Returns true if no key is between the bounds. A `BTreeMap` panics for some of these.
+fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+    match (start, end) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+        (Bound::Included(start), Bound::Included(end)) => start > end,
+        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
     }
 }
 
@@ -118,6 +142,14 @@ pub struct Machine {
     pub log: Vec<Entry>,
     pub now: u64,
     pub leadership: LeadershipId,
+    /// The name of the client that sends the next requests.
+    pub user: &'static str,
+    /// The operation of the next requests.
+    pub operation: OperationId,
+    /// True if all tables are checked after each entry.
+    is_checked: bool,
+    /// What clients remember about their open uploads.
+    targets: BTreeMap<BlobNumber, (UploadTarget, Expect)>,
 }
 
 /// Returns the time for which deleted and replaced files can be restored, in milliseconds.
@@ -128,13 +160,18 @@ fn delete_grace_ms() -> u64 {
 impl Machine {
     /// Creates a cluster with storage nodes 1 to `nodes`.
     pub fn with_nodes(nodes: u64) -> Machine {
-        let mut machine = Machine::default();
+        let mut machine = Machine { user: "client", ..Machine::default() };
         let settings = ClusterSettings::default();
         machine.apply(Initialise { cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();
         }
         machine
+    }
+
+    /// Creates a cluster of three storage nodes that checks all tables after each entry.
+    pub fn checked() -> Machine {
+        Machine { is_checked: true, ..Machine::with_nodes(3) }
     }
 
     /// Changes the state without a log entry.
@@ -144,9 +181,13 @@ impl Machine {
         self.state.write(state.into_changes());
     }
 
-    /// Applies the next entry. A refused entry must change only what a tick changes.
-    pub fn execute(&mut self, command: Proposal) -> Result<Outcome, Refusal> {
-        let entry = Entry::new(ClusterTime(self.now), self.leadership, Caller::Cluster, command);
+    /// Returns the next entry.
+    pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
+        Entry::new(ClusterTime(self.now), self.leadership, Caller::Client(self.user.to_owned()), command)
+    }
+
+    /// Applies an entry. A refused entry must change only what a tick changes.
+    pub fn execute(&mut self, entry: Entry) -> Result<Outcome, Refusal> {
         entry.check_size().unwrap();
         let change = apply(&self.state, &entry).unwrap();
         if change.outcome.is_err() {
@@ -155,11 +196,38 @@ impl Machine {
         }
         self.log.push(entry);
         self.state.write(change.changes);
+        if self.is_checked {
+            consistency::check(&self.state);
+        }
         change.outcome
     }
 
     pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, Refusal> {
-        self.execute(command.into()).map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
+        self.execute(self.entry(command)).map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
+    }
+
+    /// Returns the key of a request that is first tried now.
+    pub fn key(&self, request: u128) -> RequestKey {
+        RequestKey { operation: self.operation, ..request_key(request, self.now) }
+    }
+
+    /// Applies a request with a key that no other one has.
+    pub fn once<R, T>(&mut self, request: R) -> Result<T, Refusal>
+    where
+        Once<R>: LogCommand<Outcome = T>,
+    {
+        self.apply(self.key(1 << 126 | self.log.len() as u128).of(request))
+    }
+
+    /// Advances cluster time.
+    pub fn wait(&mut self, milliseconds: u64) {
+        self.now += milliseconds;
+        self.apply(Tick).unwrap();
+    }
+
+    /// Frees what has expired, until nothing is left of it.
+    pub fn reclaim_all(&mut self) {
+        while self.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap() {}
     }
 
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
@@ -173,89 +241,15 @@ impl Machine {
         })
     }
 
-    pub fn create(&mut self, request: CreateFile, nodes: &[u64]) -> Result<CreatedUpload, Refusal> {
-        self.apply(CreateUpload { request, nodes: ids(nodes), random: RANDOM })
-    }
-
-    pub fn allocate(&mut self, request: AllocateGroup, nodes: &[u64]) -> Result<Allocation, Refusal> {
-        self.apply(PlaceGroup { request, nodes: ids(nodes) })
-    }
-
-    pub fn delete(&mut self, request: u128, target: FileTarget) -> Result<FileInfo, Refusal> {
-        self.delete_tried_at(request, target, self.now)
-    }
-
-    pub fn delete_tried_at(&mut self, request: u128, target: FileTarget, tried: u64) -> Result<FileInfo, Refusal> {
-        let (request, first_tried) = (RequestId(request), ClusterTime(tried));
-        self.apply(RequestKey { id: request, first_tried }.of(DeleteFile { target }))
-    }
-
-    pub fn rename(&mut self, request: u128, from: &str, to: &str) -> Result<MovedName, Refusal> {
-        let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(RequestKey { id: request, first_tried }.of(MoveName {
-            replaces: false,
-            from: name(from),
-            to: name(to),
-        }))
-    }
-
-    /// Uploads `chunks` full chunks in one group with copies on nodes 1 and 2.
-    pub fn upload(&mut self, text: &str, chunks: u32) -> FileInfo {
-        let nonce = 1000 + self.log.len() as u128;
-        let hint = if chunks == 0 { Some(0) } else { None };
-        let request = CreateFile { size_hint: hint, ..create_request(nonce, text) };
-        let created = self.create(request, if chunks == 0 { &[] } else { &[1, 2, 3] }).unwrap();
-        let reports = vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
-        let reports = if chunks == 0 { vec![] } else { reports };
-        self.apply(commit_request(created.file, nonce, u64::from(chunks * CHUNK), reports)).unwrap()
-    }
-
-    /// Opens an upload of an empty file that may replace the current version.
-    pub fn open_over(&mut self, nonce: u128, text: &str) -> FileId {
-        let request = CreateFile { size_hint: Some(0), replace: Replace::Seen, ..create_request(nonce, text) };
-        self.create(request, &[]).unwrap().file
-    }
-
-    /// Opens an upload with its first group on nodes 1, 2 and 3.
-    pub fn open(&mut self, nonce: u128, text: &str) -> FileId {
-        self.create(create_request(nonce, text), &[1, 2, 3]).unwrap().file
-    }
-
-    pub fn stat(&self, text: &str) -> Result<FileInfo, Refusal> {
-        query(stat(&self.state, &by_name(text)))
-    }
-
-    pub fn locate(&self, file: FileId) -> Vec<GroupLocations> {
-        locate(&self.state, &LocateGroups { file, content: file, first: GroupIndex(0), limit: 64 }).unwrap()
-    }
-
-    pub fn list(&self, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
-        let request = ListFiles { prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
-        list(&self.state, &request).unwrap()
-    }
-
-    pub fn make_directory(&mut self, request: u128, text: &str) -> Result<(), Refusal> {
-        let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(RequestKey { id: request, first_tried }.of(MakeDirectory {
-            is_exclusive: false,
-            name: name(text),
-            attributes: WallTime(7).into(),
-        }))
-    }
-
-    pub fn remove_directory(&mut self, request: u128, text: &str, when_empty: bool) -> Result<(), Refusal> {
-        let (request, first_tried) = (RequestId(request), ClusterTime(self.now));
-        self.apply(RequestKey { id: request, first_tried }.of(RemoveDirectory { name: name(text), when_empty }))
-    }
-
-    /// Committed files, their bytes, open uploads and storage nodes.
+    /// Files with a name, their bytes, open uploads and storage nodes.
     pub fn totals(&self) -> [u64; 4] {
         let counters = counters(&self.state).unwrap();
         [counters.files, counters.file_bytes, counters.open_uploads, counters.storage_nodes]
     }
 
-    pub fn names(&self) -> Vec<String> {
-        self.list("", None, 1000).entries.iter().map(ListEntry::text).collect()
+    /// Returns the number of rows in a table.
+    pub fn rows_of(&self, table: u8) -> usize {
+        self.state.pairs.keys().filter(|key| key[0] == table).count()
     }
 
     /// Returns the bytes of all keys and values in these tables.
@@ -274,8 +268,8 @@ pub fn query<T>(result: Result<T, MetadataError>) -> Result<T, Refusal> {
 }
 
 /// Returns the id of a chunk that [`Machine::create`] has opened an upload for.
-pub fn chunk_id(file: FileId, index: ChunkIndex) -> ChunkId {
-    ChunkId { blob: BlobId { file, random: RANDOM }, index }
+pub fn chunk_id(blob: BlobNumber, index: ChunkIndex) -> ChunkId {
+    ChunkId { blob: BlobId { number: blob, random: RANDOM }, index }
 }
 
 pub fn ids(nodes: &[u64]) -> Vec<NodeId> {
@@ -286,35 +280,63 @@ pub fn name(text: &str) -> FileName {
     FileName::new(text).unwrap()
 }
 
-pub fn by_name(text: &str) -> FileTarget {
-    FileTarget::Name(name(text))
+pub fn path(text: &str) -> FilePath {
+    name(text).into()
 }
 
-pub fn create_request(nonce: u128, text: &str) -> CreateFile {
-    CreateFile {
+pub fn by_name(text: &str) -> FileTarget {
+    name(text).into()
+}
+
+/// Returns the time by the clocks of clients at a cluster time.
+pub fn file_time(now: u64) -> FileTime {
+    WallTime(START.0 + now).into()
+}
+
+pub fn request_key(request: u128, tried: u64) -> RequestKey {
+    let (time, operation) = (file_time(tried), OperationId::default());
+    RequestKey { id: RequestId(request), first_tried: ClusterTime(tried), time, operation }
+}
+
+pub fn create_request(nonce: u128, text: &str) -> CreateBlob {
+    CreateBlob {
         nonce: UploadNonce(nonce),
-        name: name(text),
+        target: UploadTarget::Create(path(text)),
         chunk_size: ChunkSize::try_from(CHUNK).unwrap(),
         replication: None,
         size_hint: None,
-        attributes: WallTime(1_700_000_000_000).into(),
-        replace: Replace::Never,
+        source_time: Some(START.into()),
     }
+}
+
+/// Like [`create_request`] for an upload that may replace a file.
+pub fn replace_request(nonce: u128, text: &str) -> CreateBlob {
+    CreateBlob { target: UploadTarget::Replace(path(text)), ..create_request(nonce, text) }
+}
+
+/// Like [`create_request`] for an append.
+pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
+    CreateBlob { target: UploadTarget::Append(path(text)), source_time: None, ..create_request(nonce, text) }
 }
 
 /// A request to resume the upload of [`create_request`], from a source of `size` bytes.
 pub fn resume_request(nonce: u128, text: &str, size: u64) -> ResumeUpload {
-    let CreateFile { nonce, name, chunk_size, replication, attributes, .. } = create_request(nonce, text);
-    ResumeUpload { nonce, name, size, attributes, compared: false, chunk_size, replication, replace: Replace::Never }
+    let CreateBlob { nonce, target, chunk_size, replication, .. } = create_request(nonce, text);
+    ResumeUpload { nonce, target, size, source_time: START.into(), compared: false, chunk_size, replication }
 }
 
-pub fn allocate_request(file: FileId, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {
+/// Like [`resume_request`] for an upload that may replace a file.
+pub fn resume_over(nonce: u128, text: &str, size: u64) -> ResumeUpload {
+    ResumeUpload { target: UploadTarget::Replace(path(text)), ..resume_request(nonce, text, size) }
+}
+
+pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {
     let (nonce, group, epoch) = (UploadNonce(nonce), GroupIndex(group), Epoch(epoch));
-    AllocateGroup { file, nonce, group, epoch, excluded: vec![], reports: vec![] }
+    AllocateGroup { blob, nonce, group, epoch, excluded: vec![], reports: vec![] }
 }
 
-pub fn commit_request(file: FileId, nonce: u128, size: u64, reports: Vec<GroupReport>) -> CommitFile {
-    CommitFile { edit: None, file, nonce: UploadNonce(nonce), size, reports }
+pub fn finished(blob: BlobNumber, nonce: u128, size: u64, reports: Vec<GroupReport>) -> FinishedUpload {
+    FinishedUpload { blob, nonce: UploadNonce(nonce), size, reports }
 }
 
 pub fn report(group: u32, epoch: u32, chunks: Vec<ChunkReport>) -> GroupReport {

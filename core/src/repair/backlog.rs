@@ -152,7 +152,7 @@ impl RepairBacklog {
     /// found to need repair. Returns `None` if the group is not in the backlog afterwards, because it needs nothing or
     /// the backlog is full.
     pub fn note(&mut self, group: &GroupFacts, needs: GroupNeeds, now: Duration) -> Option<Duration> {
-        let place = (group.file, group.group);
+        let place = (group.blob, group.group);
         let known = self.take(place);
         if !needs.is_needy() {
             return None;

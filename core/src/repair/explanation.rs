@@ -74,7 +74,7 @@ pub fn explain(
         )
     };
     let (group, chunk) = chunks.min_by_key(|(group, chunk)| rank(chunk, group.replication))?;
-    let since = backlog.since((group.file, group.group)).unwrap_or(view.now);
+    let since = backlog.since((group.blob, group.group)).unwrap_or(view.now);
     let alone = GroupFacts { chunks: vec![chunk.clone()], ..*group };
     let planned = plan(&[(alone, since)], view, &mut leases.clone());
     let taken = chunk.domains(view.nodes);

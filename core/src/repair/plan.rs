@@ -138,7 +138,8 @@ impl RepairPlan {
     pub fn waits(&self) -> BTreeMap<GroupId, (WaitReason, u32)> {
         let mut waits: BTreeMap<GroupId, (WaitReason, u32)> = BTreeMap::new();
         for held in &self.held_back {
-            let (why, chunks) = waits.entry((held.chunk.blob.file, held.chunk.index.group())).or_insert((held.why, 0));
+            let (why, chunks) =
+                waits.entry((held.chunk.blob.number, held.chunk.index.group())).or_insert((held.why, 0));
             *chunks += 1;
             let rank = |why: WaitReason| (why.is_stuck(), !why.is_busy());
             if rank(held.why) < rank(*why) {
@@ -408,7 +409,7 @@ fn target(
 /// Returns the random seed for choosing the node that receives a copy. It depends only on the chunk.
 fn seed(chunk: &ChunkFacts) -> u64 {
     let index = u64::from(chunk.chunk.index.0) << 32 | u64::from(chunk.epoch.0);
-    chunk.chunk.blob.file.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index
+    chunk.chunk.blob.number.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index
 }
 
 /// Returns the node whose lost copy the next new copy replaces, if any, and the reason for the new copy. Skips lost

@@ -47,13 +47,13 @@ fn on(node: u64) -> CopyFacts {
     CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None }
 }
 
-fn chunk_id(file: u64, index: u32) -> ChunkId {
-    ChunkId { blob: BlobId { file: FileId(file), random: 1 }, index: ChunkIndex(index) }
+fn chunk_id(blob: u64, index: u32) -> ChunkId {
+    ChunkId { blob: BlobId { number: BlobNumber(blob), random: 1 }, index: ChunkIndex(index) }
 }
 
-fn chunk(file: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
+fn chunk(blob: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
     ChunkFacts {
-        chunk: chunk_id(file, index),
+        chunk: chunk_id(blob, index),
         epoch: Epoch(1),
         checksum: Digest::of(&index.to_be_bytes()),
         length: 4 << 20,
@@ -62,9 +62,9 @@ fn chunk(file: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
 }
 
 /// A group of a committed file with replication factor 3, which has needed repair for an hour.
-fn group(file: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
-    let (file, group) = (FileId(file), GroupIndex(0));
-    (GroupFacts { file, group, replication: 3, purpose: FileStatus::Visible, chunks }, Duration::ZERO)
+fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
+    let (blob, group) = (BlobNumber(blob), GroupIndex(0));
+    (GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks }, Duration::ZERO)
 }
 
 /// Returns what a leader that knows the nodes plans after an hour.

@@ -6,7 +6,7 @@
 use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
-use crate::id::{BlobId, BootId, ChunkId, ClusterIdentity, Epoch, FileId, Incarnation, NodeId, StoreId};
+use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
 use crate::location::Location;
 use crate::settings::ClusterSettings;
 use crate::slowness::SlowPeer;
@@ -139,7 +139,7 @@ pub struct HeartbeatReply {
     /// The committed position of the metadata. The node keeps it, and shows it with its next requests.
     pub position: SignedPosition,
     /// Changes when an operator gives up the chunks of other histories. The node then takes an inventory.
-    pub discarded_before: FileId,
+    pub discarded_before: BlobNumber,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
     /// Number of reports in the heartbeat that the leader has accepted, counted from the first. The node sends the

@@ -11,19 +11,20 @@ use super::Service;
 use super::chunk::*;
 use super::membership::*;
 use super::metadata::*;
-use crate::id::{FileId, Role};
+use crate::id::{InodeId, Role};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::ops::Range;
 
 crate::requests! {
     /// Requests about files, directories and the cluster. Every metadata node serves `who_leads` and
     /// `forward_request`, and the metadata leader serves all others. A forwarded request gets its usual reply.
     pub NAMESPACE: Namespace {
-        1  create_file      CreateFile               => CreatedFile       [Client, Metadata];
+        1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata];
         2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata];
-        3  commit_file      CommitFile               => FileInfo          [Client, Metadata];
+        3  commit           Once<Commit>             => Committed         [Client, Metadata];
         4  stat_file        StatFile                 => FileInfo          [Client, Metadata];
         5  list_files       ListFiles                => EntryPage         [Client, Metadata];
         6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata];
@@ -45,14 +46,14 @@ crate::requests! {
         22 forward_request  ForwardRequest           => ()                [Client];
         23 serve_forwarded  ServeForwarded           => ()                [Metadata];
         24 read_backup      ReadBackup               => BackupPage        [Client, Metadata, Storage];
-        25 make_directory   Once<MakeDirectory>      => ()                [Client, Metadata];
+        25 make_directory   Once<MakeDirectory>      => DirectoryInfo     [Client, Metadata];
         26 remove_directory Once<RemoveDirectory>    => ()                [Client, Metadata];
-        27 copy_file        Once<CopyFile>           => FileInfo          [Client, Metadata];
+        27 make_link        Once<MakeLink>           => ListEntry         [Client, Metadata];
         28 list_extents     ListExtents              => ExtentList        [Client, Metadata];
         29 list_deleted     ListDeleted              => DeletedPage       [Client, Metadata];
-        30 delete_files     Once<DeleteFiles>        => Vec<FileId>       [Client, Metadata];
-        31 prepare_file     PrepareFile              => PreparedFile      [Client, Metadata];
-        32 store_file       StoreFile                => FileInfo          [Client, Metadata];
+        30 delete_files     Once<DeleteFiles>        => Vec<bool>         [Client, Metadata];
+        31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata];
+        32 reserve_inodes   Once<ReserveInodes>      => Range<InodeId>    [Client, Metadata];
         33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata];
         34 count_copies     CountCopies              => CountedCopies     [Client, Metadata];
         35 open_file        OpenFile                 => OpenedFile        [Client, Metadata];
@@ -62,8 +63,9 @@ crate::requests! {
         39 find_receipts    FindReceipts             => FoundReceipts     [Client, Metadata];
         40 explain_chunks   ExplainChunks            => ExplainedChunks   [Client, Metadata];
         41 find_entry       FindEntry                => Option<ListEntry> [Client, Metadata];
-        42 set_attributes   Once<SetAttributes>      => ()                [Client, Metadata];
+        42 set_attributes   Once<SetAttributes>      => ListEntry         [Client, Metadata];
         43 discard_unknown  DiscardUnknown           => ()                [Admin, Metadata];
+        44 purge            Once<Purge>              => Purged            [Client, Metadata];
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

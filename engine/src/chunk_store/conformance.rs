@@ -10,7 +10,7 @@ use crate::key_value::KeyValue;
 use crate::report_outbox::ReportOutbox;
 use bytes::Bytes;
 use dfs_core::checksum::{ChunkSums, Digest};
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, ClusterId, Epoch, FileId, GroupIndex};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex};
 use dfs_core::limit::{BLOCK_BYTES, DISK_PIECE_BYTES};
 use dfs_core::token::StoreKey;
 use dfs_core::wire::chunk::HeldChunk;
@@ -113,7 +113,7 @@ pub async fn run(mut make: impl FnMut(Wanted) -> Place) {
 /// Returns a different chunk id for each number. Four consecutive numbers belong to the same file.
 #[must_use]
 pub fn chunk(number: u64) -> ChunkId {
-    let blob = BlobId { file: FileId(number / 4 + 1), random: 7 };
+    let blob = BlobId { number: BlobNumber(number / 4 + 1), random: 7 };
     ChunkId { blob, index: ChunkIndex((number % 4) as u32) }
 }
 

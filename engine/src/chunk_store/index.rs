@@ -14,7 +14,7 @@ use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_
 use crate::disk::Disk;
 use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex as Index, Epoch, FileId, StoreId};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex as Index, Epoch, StoreId};
 use dfs_core::token::SignedPosition;
 use dfs_core::wire;
 use dfs_transport::lock::Mutex;
@@ -374,7 +374,7 @@ fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
 /// Encodes the key as big endian, so that records are ordered by file, random number, chunk and epoch.
 fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     let mut bytes = [RECORD_TABLE; KEY_BYTES];
-    bytes[1..9].copy_from_slice(&key.chunk.blob.file.0.to_be_bytes());
+    bytes[1..9].copy_from_slice(&key.chunk.blob.number.0.to_be_bytes());
     bytes[9..17].copy_from_slice(&key.chunk.blob.random.to_be_bytes());
     bytes[17..21].copy_from_slice(&key.chunk.index.0.to_be_bytes());
     bytes[21..].copy_from_slice(&key.epoch.0.to_be_bytes());
@@ -385,7 +385,7 @@ fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     let bytes: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| damaged())?;
     let long = |at| u64::from_be_bytes(array_at(&bytes, at));
     let short = |at| u32::from_be_bytes(array_at(&bytes, at));
-    let blob = BlobId { file: FileId(long(1)), random: long(9) };
+    let blob = BlobId { number: BlobNumber(long(1)), random: long(9) };
     Ok(RecordKey { chunk: ChunkId { blob, index: Index(short(17)) }, epoch: Epoch(short(21)) })
 }
 

@@ -1,6 +1,6 @@
 //! The records with the highest keys, in memory.
 //!
-//! File ids grow, so a new chunk nearly always has one of the highest keys. The store can thus begin to write it, and find it
+//! Blob numbers grow, so a new chunk nearly always has one of the highest keys. The store can thus begin to write it, and find it
 //! soon afterwards, without a thread that reads the index.
 
 use super::index::Location;

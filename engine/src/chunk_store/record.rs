@@ -9,10 +9,10 @@
 //! | magic `DFS-REC\n` | 0..8 | | magic `DFS-END\n` | 0..8 |
 //! | version | 8..10 | | payload length | 8..12 |
 //! | state | 10 | | blocks | 12..16 |
-//! | zero | 11..16 | | file id | 16..24 |
+//! | zero | 11..16 | | blob number | 16..24 |
 //! | store id | 16..32 | | random part of the blob id | 24..32 |
 //! | store mark | 32..48 | | chunk index | 32..36 |
-//! | file id | 48..56 | | epoch | 36..40 |
+//! | blob number | 48..56 | | epoch | 36..40 |
 //! | random part of the blob id | 56..64 | | sequence | 40..48 |
 //! | chunk index | 64..68 | | chunk checksum | 48..80 |
 //! | epoch | 68..72 | | CRC32C of each block | 80.. |
@@ -35,7 +35,7 @@
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
 use dfs_core::checksum::{ChunkSums, Digest, block_count, crc32c};
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, StoreId};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, StoreId};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use std::fmt;
 
@@ -300,7 +300,7 @@ impl Trailer {
 /// Encodes the key of a record for its header and trailer.
 fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     let mut bytes = [0; KEY_BYTES];
-    bytes[..8].copy_from_slice(&key.chunk.blob.file.0.to_le_bytes());
+    bytes[..8].copy_from_slice(&key.chunk.blob.number.0.to_le_bytes());
     bytes[8..16].copy_from_slice(&key.chunk.blob.random.to_le_bytes());
     bytes[16..20].copy_from_slice(&key.chunk.index.0.to_le_bytes());
     bytes[20..].copy_from_slice(&key.epoch.0.to_le_bytes());
@@ -308,7 +308,7 @@ fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
 }
 
 fn key_at(bytes: &[u8], at: usize) -> RecordKey {
-    let blob = BlobId { file: FileId(u64_at(bytes, at)), random: u64_at(bytes, at + 8) };
+    let blob = BlobId { number: BlobNumber(u64_at(bytes, at)), random: u64_at(bytes, at + 8) };
     let chunk = ChunkId { blob, index: ChunkIndex(u32_at(bytes, at + 16)) };
     RecordKey { chunk, epoch: Epoch(u32_at(bytes, at + 20)) }
 }

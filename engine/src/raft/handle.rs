@@ -30,6 +30,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition, Leadership, MemberFault};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;
+use dfs_transport::world::WallClock;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -53,9 +54,9 @@ pub struct RaftHandle {
 }
 
 impl RaftHandle {
-    pub(super) fn new(local: LocalMember, seeds: Vec<HostAddress>) -> RaftHandle {
+    pub(super) fn new(local: LocalMember, seeds: Vec<HostAddress>, wall_clock: Arc<dyn WallClock>) -> RaftHandle {
         let local = Arc::new(local);
-        let writer = Arc::new(LogWriter::new(local.clone()));
+        let writer = Arc::new(LogWriter::new(local.clone(), wall_clock));
         let reader = Arc::new(ConfirmedReader::new(local.clone()));
         let introductions = Arc::new(Introductions::new(local.clone(), writer.clone(), seeds));
         let members = Arc::new(MemberKeeper::new(local.clone(), writer.clone(), introductions.clone()));

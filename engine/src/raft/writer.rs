@@ -8,6 +8,7 @@ use dfs_core::id::NodeName;
 use dfs_core::meta::{self, Caller, ConfirmPosition, Entry, LogCommand, Outcome};
 use dfs_core::position::LogPosition;
 use dfs_core::refusal::Refusal;
+use dfs_transport::world::WallClock;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use std::sync::Arc;
@@ -27,25 +28,27 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 /// The writes of this metadata node while it leads.
 pub(super) struct LogWriter {
     local: Arc<LocalMember>,
+    wall_clock: Arc<dyn WallClock>,
     writes: PendingWrites,
     proposals: Batcher<(Entry, WriteEnd)>,
 }
 
 impl LogWriter {
-    pub(super) fn new(local: Arc<LocalMember>) -> LogWriter {
+    pub(super) fn new(local: Arc<LocalMember>, wall_clock: Arc<dyn WallClock>) -> LogWriter {
         let proposals = Batcher::new(&local.network.scope, PROPOSAL_WAITS);
-        LogWriter { local, writes: PendingWrites::default(), proposals }
+        LogWriter { local, wall_clock, writes: PendingWrites::default(), proposals }
     }
 
     /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
     /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
     pub(super) async fn write<C: LogCommand>(&self, caller: Caller, command: C) -> Result<C::Outcome, Refusal> {
-        let entry = {
+        let mut entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
             let time = self.local.clock.read(state.term, state.cluster_time);
             Entry::new(time, self.local.clock.leadership(state.term), caller, command)
         };
+        entry.limit_time(self.wall_clock.now());
         entry.check_size()?;
         self.check_quorum()?;
         let (write, end) = self.writes.join(entry.request_digest())?;

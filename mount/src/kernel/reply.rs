@@ -1,6 +1,6 @@
 //! Turns the results of operations into replies to the kernel.
 
-use crate::limit::{CACHE_TIME, REQUEST_BYTES_MAX};
+use crate::limit::REQUEST_BYTES_MAX;
 use crate::{Attributes, DirectoryPage, Entry, FileKind, HandleNumber, Opened, SpaceUse};
 use bytes::Bytes;
 use dfs_core::limit::COMPONENT_BYTES_MAX;
@@ -10,8 +10,6 @@ use fuser::{
 };
 use rustix::io::Errno;
 
-/// An inode number never belongs to two files.
-const GENERATION: Generation = Generation(0);
 const BLOCK_BYTES: u32 = 4096;
 
 /// A reply that can carry a `T`.
@@ -45,7 +43,7 @@ replies! {
     ReplyWrite: u32 => ReplyWrite::written;
     ReplyOpen: Opened => |reply, file| reply.opened(FileHandle(file.handle.0), flags(file));
     ReplyOpen: HandleNumber => |reply, directory| reply.opened(FileHandle(directory.0), FopenFlags::empty());
-    ReplyAttr: Attributes => |reply, inode| reply.attr(&CACHE_TIME, &attributes(inode));
+    ReplyAttr: Attributes => |reply, inode| reply.attr(&inode.valid, &attributes(inode));
     ReplyEntry: Entry => entry;
     ReplyCreate: (Entry, Opened) => created;
     ReplyDirectoryPlus: DirectoryPage => entries;
@@ -54,25 +52,28 @@ replies! {
 }
 
 fn attributes(inode: Attributes) -> FileAttr {
-    let time = inode.modified.into();
     FileAttr {
         ino: INodeNo(inode.number.0),
         size: inode.size,
         blocks: inode.stored_bytes.div_ceil(512),
-        atime: time,
-        mtime: time,
-        ctime: time,
-        crtime: time,
+        atime: inode.accessed.into(),
+        mtime: inode.modified.into(),
+        ctime: inode.changed.into(),
+        crtime: inode.modified.into(),
         kind: match inode.kind {
             FileKind::File => FileType::RegularFile,
             FileKind::Directory => FileType::Directory,
             FileKind::Link => FileType::Symlink,
+            FileKind::Fifo => FileType::NamedPipe,
+            FileKind::Socket => FileType::Socket,
+            FileKind::CharacterDevice => FileType::CharDevice,
+            FileKind::BlockDevice => FileType::BlockDevice,
         },
         perm: inode.mode,
         nlink: inode.links,
         uid: inode.owner.user,
         gid: inode.owner.group,
-        rdev: 0,
+        rdev: u32::try_from(inode.device).unwrap_or(0),
         blksize: if inode.kind == FileKind::Directory { BLOCK_BYTES } else { REQUEST_BYTES_MAX as u32 },
         flags: 0,
     }
@@ -86,18 +87,29 @@ fn flags(file: Opened) -> FopenFlags {
 }
 
 fn entry(reply: ReplyEntry, entry: Entry) {
-    reply.entry_with_ttls(&entry.attributes_valid, &entry.name_valid, &attributes(entry.attributes), GENERATION);
+    reply.entry_with_ttls(
+        &entry.attributes_valid,
+        &entry.name_valid,
+        &attributes(entry.attributes),
+        Generation(entry.attributes.generation),
+    );
 }
 
 fn created(reply: ReplyCreate, (entry, file): (Entry, Opened)) {
     let valid = entry.name_valid.min(entry.attributes_valid);
-    reply.created(&valid, &attributes(entry.attributes), GENERATION, FileHandle(file.handle.0), flags(file));
+    reply.created(
+        &valid,
+        &attributes(entry.attributes),
+        Generation(entry.attributes.generation),
+        FileHandle(file.handle.0),
+        flags(file),
+    );
 }
 
 fn entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
     page.fill(|next, name, entry| {
         let (valid, attributes) = (entry.name_valid.min(entry.attributes_valid), attributes(entry.attributes));
-        reply.add(attributes.ino, next, name, &valid, &attributes, GENERATION)
+        reply.add(attributes.ino, next, name, &valid, &attributes, Generation(entry.attributes.generation))
     });
     reply.ok();
 }

@@ -1,9 +1,10 @@
 //! Receives the requests of the kernel on the thread of `fuser`, and starts a task for each, which also replies.
 
+use super::process::ProcessCache;
 use super::reply::{Reply, XattrValue};
 use crate::limit::{REQUEST_BYTES_MAX, REQUESTS_BYTES_MAX};
 use crate::mount_point::STATUS_ATTRIBUTE;
-use crate::{AttributeRequest, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin, signal};
+use crate::{AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin, signal};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{ExtendedChange, FileOwner};
 use dfs_transport::world::Scope;
@@ -12,6 +13,7 @@ use fuser::{
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyOpen, ReplyStatfs,
     ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::io;
@@ -28,12 +30,13 @@ pub struct KernelRequests {
     /// Limits the bytes of the writes that are being served.
     writing: Arc<Semaphore>,
     refuses_locks: bool,
+    processes: Mutex<ProcessCache>,
 }
 
 impl KernelRequests {
     pub fn new(files: FileSystem, scope: Scope, refuses_locks: bool) -> KernelRequests {
         let writing = Arc::new(Semaphore::new(REQUESTS_BYTES_MAX));
-        KernelRequests { files, scope, runtime: Handle::current(), writing, refuses_locks }
+        KernelRequests { files, scope, runtime: Handle::current(), writing, refuses_locks, processes: Mutex::default() }
     }
 
     /// Starts a task. Tasks start in the order of the requests.
@@ -48,6 +51,20 @@ impl KernelRequests {
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
         self.serve_thread(request.pid(), reply, operation);
+    }
+
+    /// Like [`KernelRequests::serve`], for an operation whose process matters: it lists, creates, writes or removes something.
+    fn change<T: Send, F>(
+        &self,
+        request: &Request,
+        clears_set_id: bool,
+        reply: impl Reply<T>,
+        operation: impl FnOnce(FileSystem) -> F,
+    ) where
+        F: Future<Output = Result<T, Errno>> + Send + 'static,
+    {
+        let caller = Caller { process: self.processes.lock().process_of(request.pid()), clears_set_id };
+        self.serve(request, reply, |files| operation(files.called_by(caller)));
     }
 
     /// Like [`KernelRequests::serve`], for a program with this thread id. Nothing interrupts thread zero.
@@ -91,7 +108,8 @@ impl Filesystem for KernelRequests {
         let mut needed = InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_ATOMIC_O_TRUNC;
         // Without these flags, the kernel keeps the locks itself.
         needed.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, self.refuses_locks);
-        // Files never have privileges, so the kernel need not ask for them before each write.
+        // Files never have capabilities, so the kernel need not ask for them before each write. It then leaves the clearing of
+        // set-ID bits to the file system.
         let useful =
             InitFlags::FUSE_HANDLE_KILLPRIV_V2 | InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_CACHE_SYMLINKS;
         config.add_capabilities(needed | useful & config.capabilities()).map_err(|_| io::ErrorKind::Unsupported)?;
@@ -121,7 +139,7 @@ impl Filesystem for KernelRequests {
         user: Option<u32>,
         group: Option<u32>,
         size: Option<u64>,
-        _: Option<TimeOrNow>,
+        accessed: Option<TimeOrNow>,
         modified: Option<TimeOrNow>,
         _: Option<SystemTime>,
         handle: Option<FileHandle>,
@@ -129,15 +147,19 @@ impl Filesystem for KernelRequests {
         _: Option<SystemTime>,
         _: Option<SystemTime>,
         _: Option<BsdFileFlags>,
-        _: bool,
+        clears_set_id: bool,
         reply: ReplyAttr,
     ) {
-        let modified = modified.map(|time| match time {
-            TimeOrNow::SpecificTime(time) => NewTime::At(time.into()),
-            TimeOrNow::Now => NewTime::Now,
+        let [accessed, modified] = [accessed, modified].map(|time| match time? {
+            TimeOrNow::SpecificTime(time) => Some(NewTime::At(time.into())),
+            TimeOrNow::Now => Some(NewTime::Now),
         });
-        let change = AttributeRequest { mode, user, group, size, modified, handle: handle.map(open) };
-        self.serve(request, reply, async move |files| files.set_attributes(inode(number), change).await);
+        // An empty request is the only sign that `fallocate` or a `chown` without ids must clear the bits.
+        let is_empty = mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
+        let change = AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(open) };
+        self.change(request, clears_set_id || is_empty, reply, async move |files| {
+            files.set_attributes(inode(number), change).await
+        });
     }
 
     fn readlink(&self, request: &Request, number: INodeNo, reply: ReplyData) {
@@ -151,13 +173,13 @@ impl Filesystem for KernelRequests {
         name: &OsStr,
         mode: u32,
         _: u32,
-        _: u32,
+        device: u32,
         owner: Owner,
         reply: ReplyEntry,
     ) {
         let name = text(name);
-        self.serve(request, reply, async move |files| {
-            files.make_node(inode(parent), &name?, mode, file_owner(owner)).await
+        self.change(request, false, reply, async move |files| {
+            files.make_node(inode(parent), &name?, mode, device.into(), file_owner(owner)).await
         });
     }
 
@@ -172,19 +194,19 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let name = text(name);
-        self.serve(request, reply, async move |files| {
+        self.change(request, false, reply, async move |files| {
             files.make_directory(inode(parent), &name?, mode, file_owner(owner)).await
         });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = text(name);
-        self.serve(request, reply, async move |files| files.remove(inode(parent), name?, false).await);
+        self.change(request, false, reply, async move |files| files.remove(inode(parent), name?, false).await);
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = text(name);
-        self.serve(request, reply, async move |files| files.remove(inode(parent), name?, true).await);
+        self.change(request, false, reply, async move |files| files.remove(inode(parent), name?, true).await);
     }
 
     fn symlink(
@@ -197,9 +219,14 @@ impl Filesystem for KernelRequests {
         reply: ReplyEntry,
     ) {
         let (name, target) = (text(name), target.as_os_str().as_encoded_bytes().to_vec());
-        self.serve(request, reply, async move |files| {
+        self.change(request, false, reply, async move |files| {
             files.make_link(inode(parent), &name?, target, file_owner(owner)).await
         });
+    }
+
+    fn link(&self, request: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let name = text(name);
+        self.change(request, false, reply, async move |files| files.link(inode(number), inode(parent), &name?).await);
     }
 
     fn rename(
@@ -217,7 +244,7 @@ impl Filesystem for KernelRequests {
             return reply.send(Err(Errno::INVAL));
         }
         let (old, new) = (text(old), text(new));
-        self.serve(request, reply, async move |files| {
+        self.change(request, false, reply, async move |files| {
             files.rename((inode(from), old?), (inode(to), new?), flags.is_empty()).await
         });
     }
@@ -235,13 +262,17 @@ impl Filesystem for KernelRequests {
         reply: ReplyCreate,
     ) {
         let name = text(name);
-        self.serve(request, reply, async move |files| {
+        self.change(request, false, reply, async move |files| {
             files.create(inode(parent), &name?, mode, file_owner(owner), flags).await
         });
     }
 
-    fn open(&self, request: &Request, number: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        self.serve(request, reply, async move |files| files.open(inode(number), flags.0).await);
+    fn open(&self, request: &Request, number: INodeNo, flags: OpenFlags, clears_set_id: bool, reply: ReplyOpen) {
+        let open = async move |files: FileSystem| files.open(inode(number), flags.0).await;
+        match flags.0 & libc::O_TRUNC {
+            0 => self.serve(request, reply, open),
+            _ => self.change(request, clears_set_id, reply, open),
+        }
     }
 
     fn read(
@@ -279,8 +310,10 @@ impl Filesystem for KernelRequests {
         // While this thread waits, further requests stay in the kernel.
         let memory = self.runtime.block_on(Arc::clone(&self.writing).acquire_many_owned(length));
         let bytes = bytes.to_vec();
+        let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        let caller = Caller { process: self.processes.lock().process_of(request.pid()), clears_set_id };
         self.serve_thread(thread, reply, async move |files| {
-            files.write(open(handle), offset, bytes, origin, memory).await.map(|()| length)
+            files.called_by(caller).write(open(handle), offset, bytes, origin, memory).await.map(|()| length)
         });
     }
 
@@ -295,7 +328,7 @@ impl Filesystem for KernelRequests {
         reply: ReplyEmpty,
     ) {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        self.serve(request, reply, async move |files| match mode {
+        self.change(request, false, reply, async move |files| match mode {
             // After a refusal, the C library would write a byte into each block.
             0 => files.extend(open(handle), offset + length).await,
             PUNCH_HOLE => files.punch_hole(open(handle), offset..offset + length).await,
@@ -325,7 +358,7 @@ impl Filesystem for KernelRequests {
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.serve(request, reply, async move |files| files.open_directory(inode(number)));
+        self.change(request, false, reply, async move |files| files.open_directory(inode(number)));
     }
 
     fn readdirplus(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {

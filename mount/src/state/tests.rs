@@ -1,58 +1,72 @@
-use super::Validity::{Current, Superseded, Undecided};
+use super::Validity::{Current, Gone, Undecided};
 use super::*;
-use dfs_client::{ChunkSize, WallTime};
-use dfs_core::id::FileId;
-use dfs_core::wire::metadata::Lineage;
+use dfs_client::{ChunkSize, FileName, Revision};
+use dfs_core::id::CommitNumber;
+use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
+use dfs_core::wire::metadata::{CommitTarget, Committed, DirectoryInfo, Expect, FileOwner};
 use std::time::Duration;
 
 const MOMENT: Duration = Duration::from_millis(1);
+const FILE: InodeId = InodeId(5);
+const USER: FileOwner = FileOwner { user: 1000, group: 1000 };
 
 fn name() -> FileName {
     FileName::new("a").unwrap()
 }
 
-fn file(id: u64, extents: u32, editor: u64) -> ListEntry {
-    ListEntry::File(FileInfo {
-        file: FileId(id),
+fn info(commit: u64, size: u64) -> FileInfo {
+    FileInfo {
+        inode: FILE,
         name: name(),
-        size: 100 + u64::from(extents),
+        commit: CommitNumber(commit),
+        size,
         chunk_size: ChunkSize::default(),
         replication: 3,
-        attributes: WallTime(1).into(),
-        extents,
-        stored_bytes: 100,
-        lineage: Lineage { origin: None, last_edit: (editor > 0).then_some(FileId(editor)) },
+        attributes: FileTime(1).into(),
+        changed: FileTime(commit as i64),
+        links: 1,
+        blob: None,
+        extents: 2,
+        stored_bytes: size,
         extended: ExtendedAttributes::default(),
-    })
+    }
+}
+
+fn file(commit: u64, size: u64) -> ListEntry {
+    ListEntry::File(info(commit, size))
 }
 
 fn known() -> (InodeState, Instant) {
     let now = Instant::now();
-    (InodeState::found(&file(1, 0, 0), WallTime(0).into(), now), now)
+    (InodeState::found(&file(10, 100), now), now)
+}
+
+fn created(is_exclusive: bool) -> InodeState {
+    let path = Some(FilePath::in_directory(InodeId::ROOT, name()));
+    let new = StoredEntry::NewFile(NewFile { path, is_exclusive, is_readable: false, is_reserved: true });
+    InodeState::new(InodeId(9), new, FileAttributes { owner: Some(USER), ..FileTime(1).into() }, Instant::now())
 }
 
 #[test]
-fn readers_see_appends_but_no_other_changes() {
-    let check = |handles, writers, is_opening| {
-        [file(1, 0, 0), file(1, 2, 0), file(1, 2, 1), file(2, 0, 0)].map(|found| {
-            let (state, now) = known();
-            let mut state = InodeState { handles, writers, ..state };
-            (state.handle_found(Some(&found), now, is_opening), state.generation)
-        })
-    };
-    assert_eq!(check(0, 0, false), [(Current, 0), (Current, 1), (Current, 1), (Superseded, 0)]);
-    assert_eq!(check(1, 0, true), [(Current, 0), (Current, 1), (Superseded, 0), (Superseded, 0)]);
-    assert_eq!([check(1, 1, false)[2], check(1, 1, true)[2]], [(Undecided, 0), (Current, 1)]);
+fn nothing_cached_survives_another_revision_or_a_lost_inode() {
+    let merged = ListEntry::File(FileInfo { extents: 1, ..info(10, 100) });
+    let found = [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None].map(|found| {
+        let (state, now) = known();
+        let mut state = InodeState { handles: 1, ..state };
+        (state.handle_found(found.as_ref(), now), state.generation, state.is_confirmed(now))
+    });
+    assert_eq!(
+        found,
+        [(Current, 0, true), (Current, 0, true), (Current, 1, true), (Current, 1, true), (Gone, 1, false)]
+    );
 }
 
 #[test]
 fn a_late_reply_changes_nothing() {
     let (mut state, now) = known();
-    state.handle_found(Some(&file(1, 2, 1)), now + MOMENT, false);
-    assert_eq!(
-        [state.handle_found(Some(&file(1, 0, 0)), now, false), state.handle_found(None, now, false)],
-        [Undecided; 2]
-    );
+    state.handle_found(Some(&file(12, 102)), now + MOMENT);
+    assert_eq!([state.handle_found(Some(&file(10, 100)), now), state.handle_found(None, now)], [Undecided; 2]);
+    state.handle_changed(&file(11, 101), now + 2 * MOMENT);
     assert_eq!(state.size(), 102);
 }
 
@@ -61,25 +75,100 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     let (mut state, now) = known();
     assert!(state.is_confirmed(now) && !state.is_confirmed(now + CACHE_TIME));
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
-    assert_eq!(state.handle_found(Some(&file(1, 2, 0)), now + MOMENT, false), Undecided);
-    assert!(!state.is_confirmed(now + MOMENT));
+    let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
+    assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
+    assert_eq!((state.is_confirmed(now + MOMENT), state.size(), state.links), (false, 100, 2));
 }
 
 #[test]
 fn each_kind_of_change_has_its_commit() {
-    let targets = |state: &InodeState| [false, true].map(|is_early| state.plan_edit(name(), is_early).target);
+    let plans = |state: &InodeState| {
+        [false, true].map(|is_early| state.plan_commit(is_early)).map(|commit| match commit.target {
+            CommitTarget::Nameless(_) => None,
+            CommitTarget::Path(_, new) => Some((new.id, commit.mode, commit.expect)),
+            CommitTarget::Inode(id) => Some((Some(id), commit.mode, commit.expect)),
+        })
+    };
     let (mut state, now) = known();
-    let append = [0; 2].map(|_| EditTarget::Name(name(), Replace::Append));
-    // An empty new file must not replace what another mount has created meanwhile.
-    assert_eq!(targets(&InodeState::new(StoredEntry::NewFile { is_exclusive: false }, state.attributes, now)), append);
     state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
-    assert_eq!((targets(&state), state.conflicts_with(false), state.conflicts_with(true)), (append, true, false));
+    assert_eq!(plans(&state), [Some((Some(FILE), Append, Expect::Any)); 2]);
+    assert_eq!(
+        (state.plan_commit(false).size, state.conflicts_with(false), state.conflicts_with(true)),
+        (10, true, false)
+    );
     state.handle_truncate(50, FileTime(2));
-    assert_eq!(targets(&state), [EditTarget::InPlace, EditTarget::InPlace]);
+    assert_eq!(plans(&state), [Some((Some(FILE), InPlace, Expect::Revision(info(10, 100).revision()))); 2]);
     state.handle_truncate(0, FileTime(2));
-    assert!(matches!(targets(&state), [EditTarget::Successor(_), EditTarget::Draft]));
-    state.is_unlinked = true;
-    assert_eq!(targets(&state), [EditTarget::Draft, EditTarget::Draft]);
+    state.handle_unlinked(now);
+    assert_eq!(plans(&state), [Some((Some(FILE), Replace, Expect::Any)), None]);
+
+    // An empty new file must not replace what another mount has created meanwhile.
+    let mut state = created(false);
+    assert_eq!(plans(&state), [Some((Some(InodeId(9)), Replace, Expect::Absent)); 2]);
+    state.handle_not_reserved();
+    assert_eq!(plans(&state), [Some((None, Replace, Expect::Absent)); 2]);
+    state.handle_unlinked(now);
+    assert_eq!(plans(&state), [None, None]);
+}
+
+#[test]
+fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write_that() {
+    let meet = |is_exclusive, user, group, mode: u32| {
+        let (mut state, mut found) = (created(is_exclusive), info(10, 100));
+        (found.attributes.owner, found.attributes.mode) = (Some(FileOwner { user, group }), Some(mode.into()));
+        state.handle_write(0..10, DirtyBytes::Spilled, true, FileTime(2));
+        state.handle_conflict(found, USER).map(|()| state.plan_commit(false)).map(|it| (it.target, it.mode, it.size))
+    };
+    let append = Ok((CommitTarget::Inode(FILE), Append, 10));
+    assert_eq!([meet(false, 1000, 0, 0o600), meet(false, 0, 1000, 0o620)], [append.clone(), append]);
+    assert_eq!([meet(false, 0, 0, 0o664), meet(true, 1000, 0, 0o666)], [Err(Errno::ACCESS), Err(Errno::EXIST)]);
+}
+
+#[test]
+fn an_append_after_changes_of_others_drops_the_cache() {
+    let generations = [10, 11].map(|previous| {
+        let (mut state, now) = known();
+        state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
+        let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
+        state.handle_stored(Committed { file: info(12, 110), previous }, now);
+        state.generation
+    });
+    assert_eq!(generations, [0, 1]);
+}
+
+#[test]
+fn a_write_raises_the_ctime_although_the_clock_is_behind() {
+    let (mut state, _) = known();
+    state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
+    assert_eq!((state.shown_attributes().modified, state.shown_changed()), (FileTime(2), FileTime(11)));
+}
+
+#[test]
+fn a_directory_shows_the_time_of_its_last_new_file() {
+    let (inode, attributes, extended) = (InodeId::ROOT, FileTime(1).into(), ExtendedAttributes::default());
+    let (entries, subdirectories, is_kept, changed) = (3, 3, true, FileTime(10));
+    let info = DirectoryInfo {
+        inode,
+        parent: inode,
+        name: name(),
+        entries,
+        subdirectories,
+        is_kept,
+        attributes,
+        changed,
+        extended,
+    };
+    let now = Instant::now();
+    let mut state = InodeState::found(&ListEntry::Directory(info), now);
+    let shown =
+        |state: &InodeState| (state.shown_attributes().modified.0, state.shown_changed().0, state.needs_refresh(now));
+    assert_eq!((shown(&state), state.links), ((1, 10, false), 5));
+    state.handle_local_entry(FileTime(20), now);
+    assert_eq!(shown(&state), (20, 20, false));
+    state.handle_stored_entry(Some(FileTime(30)), now);
+    assert_eq!(shown(&state), (30, 30, false));
+    state.handle_stored_entry(Some(FileTime(30)), now);
+    assert!(state.needs_refresh(now));
 }
 
 #[test]
@@ -106,8 +195,7 @@ fn extending_a_file_never_cuts_off_what_others_have_written() {
     let (mut state, _) = known();
     state.handle_extend(110, FileTime(2));
     assert!(state.has_changes() && state.size() == 110);
-    let ListEntry::File(grown) = file(1, 50, 0) else { unreachable!() };
-    state.rebase(grown);
-    let edit = state.plan_edit(name(), false);
-    assert_eq!((edit.size, edit.ranges), (150, Vec::new()));
+    state.handle_conflict(info(11, 150), USER).unwrap();
+    let commit = state.plan_commit(false);
+    assert_eq!((commit.size, commit.ranges), (150, Vec::new()));
 }

@@ -5,43 +5,56 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
-use crate::state::StoredEntry;
-use dfs_client::{ClientError, FileTarget};
-use dfs_core::wire::metadata::{AttributeChange, ExtendedChange};
+use crate::state::Validity;
+use dfs_client::FileTarget;
+use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileType};
 use rustix::io::Errno;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 impl Volume {
     /// Returns the attributes for the kernel, with the changes that are not stored yet.
     pub fn attributes(&self, inode: &Inode) -> Attributes {
         let state = inode.state.lock();
         let (attributes, size) = (state.shown_attributes(), state.size());
-        let (kind, mode) = match (state.is_directory(), attributes.is_link) {
-            (true, _) => (FileKind::Directory, 0o755),
-            (false, true) => (FileKind::Link, 0o777),
-            (false, false) => (FileKind::File, 0o644),
+        let (kind, mode, device) = match attributes.file_type {
+            _ if state.is_directory() => (FileKind::Directory, 0o755, 0),
+            FileType::Regular => (FileKind::File, 0o644, 0),
+            FileType::Symlink => (FileKind::Link, 0o777, 0),
+            FileType::Fifo => (FileKind::Fifo, 0o644, 0),
+            FileType::Socket => (FileKind::Socket, 0o644, 0),
+            FileType::CharacterDevice(device) => (FileKind::CharacterDevice, 0o600, device),
+            FileType::BlockDevice(device) => (FileKind::BlockDevice, 0o600, device),
         };
         let stored = state.file().filter(|_| !state.has_changes()).map_or(size, |file| file.info.stored_bytes);
+        // The kernel does not notice that a write clears set-ID bits, or that a commit changes the times of a directory.
+        let may_change = state.has_set_id() || state.is_directory() && state.is_touched();
+        // A file without an owner seems to belong to the user of the mount, who has not agreed to lend any rights to it.
+        let lends_nothing = attributes.owner.is_none() && !state.is_directory();
+        let shown_mode = attributes.mode.map(|mode| if lends_nothing { mode.without_set_id() } else { mode });
         Attributes {
-            number: inode.number,
+            generation: state.removals,
+            number: inode.number(),
             kind,
             size,
             stored_bytes: stored.min(size),
             modified: attributes.modified,
-            mode: attributes.mode.map_or(mode, u32::from) as u16,
-            links: u32::from(!state.is_unlinked),
+            accessed: attributes.accessed.unwrap_or(attributes.modified),
+            changed: state.shown_changed(),
+            mode: shown_mode.map_or(mode, u32::from) as u16,
+            links: state.links,
+            device,
+            valid: if may_change { Duration::ZERO } else { CACHE_TIME },
             owner: attributes.owner.unwrap_or(self.owner),
         }
     }
 
-    /// Asks the cluster for the attributes if they are too old.
+    /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
     pub async fn update_attributes(&self, inode: &Inode) -> Result<(), Errno> {
-        let is_old = {
-            let state = inode.state.lock();
-            state.known_since.elapsed() >= CACHE_TIME && !state.has_changes() && !state.is_unlinked
-        };
-        if is_old && !self.is_cluster_root(inode) {
-            self.refresh(inode, false).await?;
+        let is_old = inode.state.lock().needs_refresh(Instant::now());
+        if is_old && self.refresh(inode).await? == Validity::Gone && inode.id != self.live.root {
+            return Err(Errno::STALE);
         }
         Ok(())
     }
@@ -55,6 +68,10 @@ impl Volume {
         size: Option<u64>,
         file: Option<&OpenFile>,
     ) -> Result<(), Errno> {
+        if size.is_some() && file.is_none() {
+            self.check_listed_names(inode).await?;
+            self.confirm(inode).await?;
+        }
         let mut lock = inode.lock().await;
         file.map_or(Ok(()), OpenFile::check)?;
         if let Some(size) = size {
@@ -67,10 +84,7 @@ impl Volume {
         if !inode.state.lock().has_changes() {
             return self.store_attributes(inode, &lock, change, None).await;
         }
-        {
-            let pending = &mut inode.state.lock().pending;
-            pending.attributes = pending.attributes.then(change);
-        }
+        inode.state.lock().handle_attributes(change, self.now());
         if size.is_some() && file.is_none() {
             self.store(inode, lock).await?;
         }
@@ -84,9 +98,6 @@ impl Volume {
         change: ExtendedChange,
         must_exist: Option<bool>,
     ) -> Result<(), Errno> {
-        if self.is_cluster_root(inode) {
-            return Err(Errno::NOTSUP);
-        }
         let mut lock = inode.lock().await;
         if inode.state.lock().is_new() {
             lock = self.store(inode, lock).await?;
@@ -98,39 +109,27 @@ impl Volume {
         self.store_attributes(inode, &lock, AttributeChange::default(), Some(change)).await
     }
 
-    pub(super) async fn store_attributes(
+    async fn store_attributes(
         &self,
         inode: &Inode,
         _: &WriteLock,
-        mut change: AttributeChange,
+        change: AttributeChange,
         extended: Option<ExtendedChange>,
     ) -> Result<(), Errno> {
-        let _paths = self.renames.read().await;
-        let (file, changed, is_local) = {
-            let state = inode.state.lock();
-            if state.is_directory() {
-                change.modified.get_or_insert(state.shown_attributes().modified);
-            }
+        let id = {
+            let mut state = inode.state.lock();
             let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::NOSPC)?;
-            (state.file().cloned(), changed, state.is_unlinked || self.is_cluster_root(inode))
-        };
-        if !is_local {
-            let name = self.name(inode)?;
-            let set = |target| self.client.tree().set_attributes(target, change, extended.clone());
-            let mut outcome =
-                set(file.as_ref().map_or(FileTarget::Name(name.clone()), |file| FileTarget::Id(file.info.file))).await;
-            if let (Err(ClientError::NotFound { .. }), Some(file)) = (&outcome, file)
-                && let Some(latest) = self.find_latest(&file.info, name).await.map_err(stale_errno)?
-            {
-                outcome = set(FileTarget::Id(latest.file)).await;
+            if state.is_nameless() || state.is_directory() && state.links == 0 {
+                (state.attributes, state.extended) = (change.apply(state.attributes), changed);
+                return Ok(());
             }
-            outcome.map_err(stale_errno)?;
-        }
-        inode.mark_changed();
-        let mut state = inode.state.lock();
-        (state.attributes, state.extended) = (change.apply(state.attributes), changed);
-        if state.is_directory() {
-            (state.stored, state.pending.attributes.modified) = (StoredEntry::Directory { is_kept: true }, None);
+            state.id
+        };
+        let entry = self.client.tree().set_attributes(FileTarget::Inode(id), change, extended).await;
+        let (entry, mut state) = (entry.map_err(stale_errno)?, inode.state.lock());
+        state.handle_changed(&entry, Instant::now());
+        if change.modified.is_some() {
+            state.touched = None;
         }
         Ok(())
     }

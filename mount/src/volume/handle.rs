@@ -2,9 +2,12 @@
 
 use super::Volume;
 use super::read::ReadAhead;
+use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
-use crate::state::{InodeState, StoredEntry, Validity};
+use crate::names::EntryName;
+use crate::state::{InodeState, NewFile, StoredEntry, Validity};
+use dfs_client::InodeId;
 use dfs_core::wire::metadata::FileAttributes;
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
@@ -97,27 +100,42 @@ impl Drop for OpenFile {
 
 impl Volume {
     /// Creates a file. The cluster gets it with its first content.
-    pub fn create(
+    pub async fn create(
         &self,
-        parent: &Arc<Inode>,
+        parent: &Inode,
         name: &str,
         attributes: FileAttributes,
         flags: i32,
     ) -> Result<OpenFile, Errno> {
-        self.child_name(parent, name)?;
-        let mut state =
-            InodeState::new(StoredEntry::NewFile { is_exclusive: flags & O_EXCL != 0 }, attributes, Instant::now());
+        let name = EntryName::new(parent.id, name);
+        let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
+        let new = NewFile { path: Some(name.path()?), is_exclusive, is_readable, is_reserved: true };
+        let (id, now) = (self.reserve_id().await?, Instant::now());
+        let mut state = InodeState::new(id, StoredEntry::NewFile(new), attributes, now);
         if flags & O_TRUNC != 0 {
             state.handle_truncate(0, attributes.modified);
         }
-        Ok(OpenFile::new(&self.add(parent, name, state), flags | O_CREAT))
+        let inode = self.live.create(state);
+        self.live.names.lock().insert(name, id, now);
+        parent.state.lock().handle_local_entry(attributes.modified, now);
+        Ok(OpenFile::new(&inode, flags | O_CREAT))
+    }
+
+    /// Returns the id for a new file.
+    async fn reserve_id(&self) -> Result<InodeId, Errno> {
+        let mut reserved = self.reserved.lock().await;
+        let ids = match reserved.take().filter(|ids| !ids.is_empty()) {
+            Some(ids) => ids,
+            None => self.client.tree().reserve_inodes().await.map_err(errno)?,
+        };
+        *reserved = Some(InodeId(ids.start.0 + 1)..ids.end);
+        Ok(ids.start)
     }
 
     /// Opens a file with everything that any client has stored in it until now.
     pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32) -> Result<OpenFile, Errno> {
-        if !inode.state.lock().is_confirmed(Instant::now()) {
-            self.confirm(inode).await?;
-        }
+        self.check_listed_names(inode).await?;
+        self.confirm(inode).await?;
         let file = OpenFile::new(inode, flags);
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
@@ -126,25 +144,29 @@ impl Volume {
         Ok(file)
     }
 
-    /// Brings an inode up to date. Fails with `ESTALE` if the kernel has to look up the name again.
-    async fn confirm(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+    /// Brings a file up to date, unless a request of the same system call has done so. Fails with `ESTALE` if it is gone.
+    pub(super) async fn confirm(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        if inode.state.lock().is_confirmed(Instant::now()) {
+            return Ok(());
+        }
         let lock = inode.lock().await;
-        let mut validity = self.refresh(inode, true).await?;
+        let mut validity = self.refresh(inode).await?;
         if validity == Validity::Undecided && !inode.state.lock().pending.replaces {
             // Both this mount and another client have changed the file. The commit combines the changes.
             let _lock = self.store(inode, lock).await?;
-            validity = self.refresh(inode, true).await?;
+            validity = self.refresh(inode).await?;
         }
-        if validity == Validity::Superseded { Err(Errno::STALE) } else { Ok(()) }
+        if validity == Validity::Gone { Err(Errno::STALE) } else { Ok(()) }
     }
 
     /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
     /// the caller must not hold its lock.
     pub async fn drop_outdated_cache(&self, inode: &Inode) {
-        let (number, generation) = (inode.number, inode.state.lock().generation);
+        let (number, generation) = (inode.number(), inode.state.lock().generation);
         if let Some(kernel) = self.kernel.get().filter(|_| inode.state.lock().cached_generation < generation).cloned() {
             let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
-            inode.state.lock().cached_generation = generation;
+            let mut state = inode.state.lock();
+            state.cached_generation = state.cached_generation.max(generation);
         }
     }
 

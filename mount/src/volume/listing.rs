@@ -5,8 +5,9 @@
 use super::Volume;
 use crate::error::errno;
 use crate::inode::Inode;
-use crate::interface::{Entry, HandleNumber};
+use crate::interface::{Entry, FileKind, HandleNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
+use crate::names::EntryName;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::{ListEntry, ListLevel};
 use rustix::io::Errno;
@@ -24,7 +25,7 @@ pub struct OpenDirectory {
     first: u64,
     /// When the page was requested.
     asked: Instant,
-    /// The text after which the next page begins, without the path of the directory. Absent at the end.
+    /// The text after which the next page begins. Absent at the end.
     after: Option<String>,
 }
 
@@ -37,24 +38,23 @@ impl Volume {
     /// Gets the page with the entry `offset`, or an empty one if there are no more.
     pub async fn seek(&self, directory: &mut OpenDirectory, offset: u64) -> Result<(), Errno> {
         if offset == 0 || offset < directory.first {
-            directory.new_files = directory.inode.new_files();
+            directory.new_files = self.live.new_files(directory.inode.id);
             let names = [".", ".."].into_iter().chain(directory.new_files.iter().map(String::as_str));
             directory.page = names.map(|name| (name.to_owned(), None)).collect();
             (directory.first, directory.after) = (0, Some(String::new()));
         }
         // An empty reply would end the listing.
-        while directory.entries(offset).next().is_none() {
+        while self.entries(directory, offset).next().is_none() {
             directory.first += std::mem::take(&mut directory.page).len() as u64;
             let Some(after) = &directory.after else { break };
-            let _paths = self.renames.read().await;
-            let (prefix, asked) = (self.path(&directory.inode), Instant::now());
+            let (after, asked) = (Some(after.clone()).filter(|after| !after.is_empty()), Instant::now());
             let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
-            let request = ListLevel { after: Some(format!("{prefix}{after}")), prefix, limit };
+            let request = ListLevel { start: directory.inode.id, prefix: String::new(), after, limit };
             let page = self.client.tree().list_level_page(&request).await.map_err(errno)?;
-            let text = |entry: &ListEntry| entry.text().get(request.prefix.len()..).unwrap_or_default().to_owned();
-            (directory.after, directory.asked) = (page.entries.last().filter(|_| page.more).map(text), asked);
+            (directory.after, directory.asked) =
+                (page.entries.last().filter(|_| page.more).map(ListEntry::text), asked);
             let entries =
-                page.entries.into_iter().map(|entry| (text(&entry).trim_end_matches('/').to_owned(), Some(entry)));
+                page.entries.into_iter().map(|entry| (entry.text().trim_end_matches('/').to_owned(), Some(entry)));
             directory.page = entries.filter(|(name, _)| directory.new_files.binary_search(name).is_err()).collect();
         }
         Ok(())
@@ -65,37 +65,49 @@ impl Volume {
     pub fn list(&self, directory: &OpenDirectory, offset: u64, mut add: impl FnMut(u64, &str, &Entry) -> bool) {
         let (parent, now) = (&directory.inode, Instant::now());
         let is_outdated = parent.state.lock().entry_changed >= Some(directory.asked);
-        for (number, name, entry) in directory.entries(offset) {
+        for (number, name, entry) in self.entries(directory, offset) {
+            let named = EntryName::new(parent.id, name);
             let inode = match (name, entry) {
                 (".", _) => Some(Arc::clone(parent)),
-                ("..", _) => Some(parent.place().map_or_else(|| Arc::clone(parent), |(above, _)| above)),
-                (_, None) => parent.child(name),
-                (_, entry) => self.enter(parent, name, entry, directory.asked),
+                ("..", _) => Some(self.live.parent(parent.id).unwrap_or_else(|| Arc::clone(parent))),
+                (_, None) => self.live.named(&named),
+                (_, entry) => self.enter(&named, entry, directory.asked),
             };
             let Some(inode) = inode else { continue };
+            let attributes = self.attributes(&inode);
+            let is_file = attributes.kind != FileKind::Directory;
+            // An `open` has to check every cached name of its file.
+            let is_cached = !is_outdated && entry.is_some() && !(is_file && attributes.links > 1);
             let left = (directory.asked + CACHE_TIME).saturating_duration_since(now);
-            let time = if is_outdated || entry.is_none() { Duration::ZERO } else { left };
+            let name_valid = if is_cached { left } else { Duration::ZERO };
             if add(
                 number + 1,
                 name,
-                &Entry { attributes: self.attributes(&inode), attributes_valid: time, name_valid: time },
+                &Entry { attributes, attributes_valid: name_valid.min(attributes.valid), name_valid },
             ) {
                 return;
             }
+            if is_file && !name_valid.is_zero() {
+                inode.state.lock().handle_listed(named, now);
+            }
             if !matches!(name, "." | "..") {
-                // The kernel starts its time a little later.
-                inode.state.lock().doubt_until(now + 2 * CACHE_TIME);
                 self.inodes.lock().remember(&inode);
             }
         }
     }
-}
 
-impl OpenDirectory {
-    /// Returns the entries of the page from `offset`, with their numbers. Leaves out new files that were removed since.
-    fn entries(&self, offset: u64) -> impl Iterator<Item = (u64, &str, Option<&ListEntry>)> {
-        let numbered = self.page.iter().zip(self.first..).skip(offset.saturating_sub(self.first) as usize);
+    /// Returns the entries of the page from `offset`, with their numbers. Leaves out those that are known to have gone since.
+    fn entries<'d>(
+        &self,
+        directory: &'d OpenDirectory,
+        offset: u64,
+    ) -> impl Iterator<Item = (u64, &'d str, Option<&'d ListEntry>)> {
+        let OpenDirectory { inode, page, first, asked, .. } = directory;
+        let numbered = page.iter().zip(*first..).skip(offset.saturating_sub(*first) as usize);
         let entries = numbered.map(|((name, entry), number)| (number, name.as_str(), entry.as_ref()));
-        entries.filter(|(number, name, entry)| entry.is_some() || *number < 2 || self.inode.child(name).is_some())
+        entries.filter(|(number, name, entry)| match (EntryName::new(inode.id, name), entry) {
+            (name, Some(entry)) => !self.is_obsolete(&name, entry, *asked),
+            (name, None) => *number < 2 || self.live.named(&name).is_some(),
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
-use crate::error::{errno, stale_errno};
+use crate::error::stale_errno;
 use crate::inode::Inode;
 use crate::limit::{CACHE_TIME, PARALLEL, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::part_source::PartSource;
@@ -56,7 +56,22 @@ impl Volume {
             .reading
             .acquire_many(span.length.clamp(BLOCK_BYTES.into(), REQUEST_BYTES_MAX as u64) as u32)
             .await;
+        let read = self.read_known(file, span).await;
+        if !matches!(read, Err(Errno::STALE)) {
+            return read;
+        }
+        // The known revision was displaced long ago, or a recovery of the cluster has lost it.
+        file.inode.state.lock().expire(Instant::now());
+        self.confirm(&file.inode).await?;
+        file.inode.state.lock().forget_extents();
+        self.read_known(file, span).await
+    }
+
+    async fn read_known(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
         loop {
+            if file.inode.state.lock().is_gone {
+                return Err(Errno::STALE);
+            }
             // A program must not get old bytes instead of those that it has written.
             if file.is_writer {
                 file.check()?;
@@ -67,7 +82,7 @@ impl Volume {
                     let mut bytes = BytesMut::with_capacity(span.length as usize);
                     while !source.parts.is_empty() {
                         bytes.extend_from_slice(
-                            &source.read(usize::MAX).await.map_err(|error| errno(ClientError::Source(error)))?,
+                            &source.read(usize::MAX).await.map_err(|error| stale_errno(ClientError::Source(error)))?,
                         );
                     }
                     return Ok(bytes.freeze());

@@ -64,7 +64,7 @@ impl Volume {
         let mut state = inode.state.lock();
         if let Some(base) = base.filter(|_| is_append && !state.has_changes() && state.size() != range.start) {
             // A lookup has found appends of others during the wait. The commit puts these bytes after them.
-            state.rebase(base.info.clone());
+            state.set_content(base);
             state.doubt_until(Instant::now());
         }
         state.generation += u64::from(file.is_direct || range.start != offset);

@@ -3,12 +3,15 @@
 use super::*;
 use crate::settings::{CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, SNAPSHOT_ENTRIES_DEFAULT};
 use bytes::Bytes;
+use client::{TestClient, key, new_file};
 use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, Role, UploadNonce};
+use dfs_core::id::{
+    BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, InodeId, OperationId, RequestId, Role, UploadNonce,
+};
 use dfs_core::limit::STORE_READS_PER_CLIENT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::time::{ClusterTime, FileTime};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
@@ -16,10 +19,12 @@ use dfs_core::wire::chunk::{
 };
 use dfs_core::wire::membership::Register;
 use dfs_core::wire::metadata::{
-    ChunkReport, CommitFile, CreateFile, FileInfo, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage, Replace,
-    WhoLeads,
+    ChunkReport, Commit, CommitTarget, CreateBlob, Expect, FileAttributes, FileInfo, FilePath, FileTarget,
+    FinishedUpload, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage, RequestKey, StatFile, UploadTarget,
+    UploadedBytes, WhoLeads,
 };
 use dfs_engine::disk::Disk;
+use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::key_value::fjall::FjallStores;
 use dfs_transport::authority::Authority;
 use dfs_transport::exchange::CallError;
@@ -31,6 +36,8 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 mod checks;
+mod client;
+mod commits;
 mod extents;
 mod forwarded;
 mod restarts;
@@ -83,7 +90,7 @@ impl TestCluster {
     }
 
     async fn start(&self, settings: NodeSettings) -> Node {
-        let disk = Arc::new(dfs_engine::disk::directory::DirectoryDisk::open(&settings.data).unwrap());
+        let disk = Arc::new(DirectoryDisk::open(&settings.data).unwrap());
         self.start_on(settings, disk).await
     }
 
@@ -101,8 +108,14 @@ impl TestCluster {
     }
 
     async fn metadata_node(&mut self) -> Node {
+        self.metadata_node_on(|disk| Arc::new(disk)).await
+    }
+
+    async fn metadata_node_on(&mut self, wrap: impl FnOnce(DirectoryDisk) -> Arc<dyn Disk>) -> Node {
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
-        let node = self.start(self.settings(role, 1)).await;
+        let settings = self.settings(role, 1);
+        let disk = wrap(DirectoryDisk::open(&settings.data).unwrap());
+        let node = self.start_on(settings, disk).await;
         self.metadata = node.address();
         let settings = ClusterSettings { heartbeat_interval_ms: 200, ..ClusterSettings::default() };
         let members = BTreeMap::from([(NodeId(1), node.address())]);
@@ -138,90 +151,6 @@ impl TestCluster {
         let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
         let endpoint = Endpoint::bind(&self.world, identity, settings).unwrap();
         TestClient { peers: endpoint.peers(), metadata: self.metadata }
-    }
-}
-
-struct TestClient {
-    peers: Peers,
-    metadata: SocketAddr,
-}
-
-impl TestClient {
-    async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, CallError> {
-        let metadata = Destination { address: self.metadata, role: Role::Metadata, node: None };
-        self.peers.call(&metadata, ConnectionClass::Control, request, deadline()).await
-    }
-
-    async fn wait_for_storage(&self, count: usize) {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            let alive = |page: NodePage| {
-                page.storage.iter().filter(|node| node.health == dfs_core::wire::metadata::Health::Alive).count()
-            };
-            if self.call(&ListNodes { after: None }).await.map_or(0, alive) == count {
-                return;
-            }
-            assert!(Instant::now() < end, "{count} storage nodes are alive in time");
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// Starts an upload of one chunk. Returns the request that commits the file, the request that writes the chunk, and
-    /// the node that receives the chunk.
-    async fn create(&self, name: &str, length: usize) -> (CommitFile, WriteChunk, Destination) {
-        let nonce = UploadNonce(name.len() as u128);
-        let created = self
-            .call(&CreateFile {
-                nonce,
-                name: FileName::new(name).unwrap(),
-                chunk_size: ChunkSize::default(),
-                replication: None,
-                size_hint: Some(length as u64),
-                attributes: WallTime(1).into(),
-                replace: Replace::Never,
-            })
-            .await
-            .unwrap();
-        let placement = created.first_group.unwrap();
-        let index = ChunkIndex(0);
-        let (primary, _) = placement.primary_and_replicas(index).unwrap();
-        let request = WriteChunk { placement, index, length: u32::try_from(length).unwrap(), patience_ms: 5_000 };
-        let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
-        (CommitFile { edit: None, file: created.file, nonce, size: length as u64, reports: Vec::new() }, request, to)
-    }
-
-    /// Commits the upload of one chunk, which makes the file visible.
-    async fn commit(&self, mut commit: CommitFile, request: &WriteChunk, written: &ChunkWritten) -> FileInfo {
-        let report = ChunkReport {
-            index: request.index,
-            length: request.length,
-            checksum: written.checksum,
-            holders: written.holders.clone(),
-            proofs: written.proofs.clone(),
-        };
-        let (group, epoch) = (request.index.group(), request.placement.epoch);
-        commit.reports = vec![GroupReport { group, epoch, chunks: vec![report] }];
-        let info = self.call(&commit).await.unwrap();
-        assert_eq!(self.call(&commit).await.unwrap(), info, "a repeated commit has the same answer");
-        info
-    }
-
-    /// Returns the storage nodes that hold the first chunk, according to the metadata.
-    async fn holders(&self, info: &FileInfo) -> GroupPage {
-        let request = LocateGroups { file: info.file, content: info.file, first: GroupIndex(0), limit: 10 };
-        self.call(&request).await.unwrap()
-    }
-
-    async fn write(&self, request: &WriteChunk, to: Destination, content: &[u8]) -> Result<ChunkWritten, CallError> {
-        let mut exchange = self.peers.open(&to, ConnectionClass::Bulk, request, deadline()).await?;
-        while exchange.receive_message::<WriteAnswer>().await? != WriteAnswer::Send {}
-        exchange.send_payload(Bytes::copy_from_slice(content)).await?;
-        exchange.send_message(&WriteTrailer { sums: ChunkSums::of(content) }).await?;
-        loop {
-            if let WriteReply::Written(written) = exchange.receive_message().await? {
-                return Ok(written);
-            }
-        }
     }
 }
 
@@ -458,8 +387,7 @@ async fn metrics_count_the_work_of_the_node() {
         line.unwrap_or_else(|| panic!("no {sample} in:\n{page}")).parse().unwrap()
     };
     let leader = "dfs_requests_total{service=\"namespace\",method=\"stat_file\",outcome=\"refused\"}";
-    let target = dfs_core::wire::metadata::FileTarget::Id(dfs_core::id::FileId(77));
-    let missing = client.call(&dfs_core::wire::metadata::StatFile { target }).await;
+    let missing = client.call(&StatFile { target: FileTarget::Inode(InodeId(77)) }).await;
     assert_eq!(missing.unwrap_err(), CallError::Refused(Refusal::NotFound));
     let page = metadata.metrics().await;
     assert_eq!(value(&page, leader), 1.0);

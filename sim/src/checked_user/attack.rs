@@ -5,20 +5,20 @@ use crate::history::Outcome;
 use crate::random::Random;
 use crate::verdict::{Failure, Verdict};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, ChunkIndex, FileId, GroupIndex, NodeId, Role, UploadNonce};
+use dfs_core::id::{ChunkId, ChunkIndex, GroupIndex, NodeId, OperationId, RequestId, Role, UploadNonce};
 use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::location::Domains;
 use dfs_core::name::FileName;
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
-use dfs_core::time::WallTime;
+use dfs_core::time::FileTime;
 use dfs_core::token::CopyProof;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk};
 use dfs_core::wire::metadata::{
-    ChunkReport, CreateFile, CreatedFile, FileTarget, GroupPlacement, Leadership, PrepareFile, PreparedFile, Replace,
-    StoreFile,
+    ChunkReport, Commit, CommitTarget, CreateBlob, CreatedBlob, Expect, FileAttributes, FilePath, GroupPlacement,
+    Leadership, PrepareBlob, RequestKey, ShowTime, SmallUpload, UploadTarget, UploadedBytes,
 };
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::Destination;
@@ -31,14 +31,15 @@ impl CheckedUser<'_> {
     /// Reads where a file is, and uses the tokens for other chunks and for writes. Every storage node must refuse that.
     pub async fn attack(&self, name: &FileName) -> Verdict {
         let (client, began) = (self.user.client(), Instant::now());
-        let Ok(info) = client.tree().stat(FileTarget::Name(name.clone())).await else { return Ok(()) };
-        let Ok(page) = client.tree().locate_page(info.file, info.file, GroupIndex(0)).await else { return Ok(()) };
+        let Ok(info) = client.tree().stat(name.clone()).await else { return Ok(()) };
+        let Some(blob) = info.blob else { return Ok(()) };
+        let Ok(page) = client.tree().locate_page(info.inode, blob, GroupIndex(0)).await else { return Ok(()) };
         let Some(group) = page.groups.first() else { return Ok(()) };
         let index = ChunkIndex(0);
         for (node, token) in page.addresses.iter().zip(page.tokens) {
             let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
             let mut other = group.blob;
-            other.file = FileId(other.file.0 + 1);
+            other.number.0 += 1;
             let placement = GroupPlacement {
                 blob: group.blob,
                 group: group.group,
@@ -66,17 +67,16 @@ impl CheckedUser<'_> {
             return Ok(());
         };
         let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
-        let create = CreateFile {
+        let create = CreateBlob {
             nonce: UploadNonce(random.number().into()),
             // The users never list this name, so they do not miss the upload in the history.
-            name: FileName::new("attack")?,
+            target: UploadTarget::Replace(FileName::new("attack")?.into()),
             chunk_size: ChunkSize::default(),
             replication: None,
             size_hint: None,
-            attributes: WallTime(0).into(),
-            replace: Replace::Any,
+            source_time: None,
         };
-        let Ok(CreatedFile { first_group: Some(placed), .. }) = self.user.call_at(&to, &create).await else {
+        let Ok(CreatedBlob { first_group: Some(placed), .. }) = self.user.call_at(&to, &create).await else {
             return Ok(());
         };
         let next = GroupIndex(placed.group.0 + 1);
@@ -108,34 +108,30 @@ impl CheckedUser<'_> {
         Ok(())
     }
 
-    /// Stores small files without sending them: one whose copies are invented, and one with the id of another file. The
+    /// Stores small files without sending them: one whose copies are invented, and one with the number of another blob. The
     /// metadata leader must refuse both.
     pub async fn invent_small_files(&self, random: &mut Random) -> Verdict {
         let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
             return Ok(());
         };
         let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
-        let create = CreateFile {
-            nonce: UploadNonce(random.number().into()),
-            name: FileName::new("attack")?,
-            chunk_size: ChunkSize::default(),
-            replication: None,
-            size_hint: None,
-            attributes: WallTime(0).into(),
-            replace: Replace::Any,
-        };
-        let prepare = PrepareFile { create: create.clone() };
-        let Ok(PreparedFile { replication, placement, permit }) = self.user.call_at(&to, &prepare).await else {
-            return Ok(());
-        };
-        let create = CreateFile { replication: Some(replication), ..create };
-        let holders: Vec<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
+        let (path, chunk_size, length) = (FilePath::from(FileName::new("attack")?), ChunkSize::default(), 9);
+        let prepare =
+            PrepareBlob { target: UploadTarget::Replace(path.clone()), chunk_size, replication: None, size: length };
+        let Ok(prepared) = self.user.call_at(&to, &prepare).await else { return Ok(()) };
+        let Ok(first_tried) = self.user.call_at(&to, &ShowTime {}).await else { return Ok(()) };
+        let holders: Vec<NodeId> = prepared.placement.nodes.iter().map(|assigned| assigned.node).collect();
         let proofs = vec![CopyProof::default(); holders.len()];
-        let chunk = ChunkReport { index: ChunkIndex(0), length: 9, checksum: Digest::of(b"invented"), holders, proofs };
-        let invented = StoreFile { edit: None, create, placement, permit, chunk: Some(chunk) };
-        let mut stolen = StoreFile { chunk: None, ..invented.clone() };
-        stolen.placement.blob.file.0 += 1;
-        for request in [invented, stolen] {
+        let chunk = ChunkReport { index: ChunkIndex(0), length, checksum: Digest::of(b"invented"), holders, proofs };
+        let invented = SmallUpload { prepared, chunk_size, chunk };
+        let mut stolen = invented.clone();
+        stolen.prepared.placement.blob.number.0 += 1;
+        for upload in [invented, stolen] {
+            let (id, time) = (RequestId(random.number().into()), FileTime(0));
+            let target = CommitTarget::Path(path.clone(), FileAttributes::from(time).into());
+            let upload = Some(UploadedBytes::Small(Box::new(upload)));
+            let commit = Commit { upload, ..Commit::whole(target, Expect::Any, length.into()) };
+            let request = RequestKey { id, first_tried, time, operation: OperationId(0) }.of(commit);
             match self.user.call_at(&to, &request).await {
                 Ok(info) => {
                     let detail = format!("the leader has stored a file without its bytes: {info:?}");

@@ -1,20 +1,22 @@
-//! Files whose bytes were not uploaded at once: logs that all users append to, documents whose ranges are replaced, and
-//! copies.
+//! Files whose bytes were not uploaded at once: logs that all users append to, documents that are edited and merged,
+//! copies and hard links.
 //!
 //! The linearizability check does not know these operations, so such files have names of their own, and this module
 //! checks their content: every acknowledged append is at the place that its reply named, and every byte belongs to one
 //! append.
+
+mod document;
 
 use super::{BYTES_ARE_CORRECT, CHUNK_BYTES, CheckedUser};
 use crate::content::Content;
 use crate::history::Outcome;
 use crate::random::Random;
 use crate::verdict::{AnyError, Failure, Verdict};
-use dfs_client::{ClientError, DownloadRequest, UploadRequest};
+use dfs_client::{ClientError, DownloadRequest, Replace, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::time::WallTime;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{AttributeChange, Edit, EditTarget, EditedRange, FileInfo, FileTarget, Replace};
+use dfs_core::wire::metadata::FileInfo;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
@@ -35,6 +37,8 @@ pub struct ComposedFiles {
     /// The documents that have been read.
     existing: RefCell<BTreeSet<FileName>>,
     copies: RefCell<BTreeMap<FileName, Content>>,
+    /// Further names of copies. They are never deleted.
+    links: RefCell<BTreeMap<FileName, Content>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +101,7 @@ impl CheckedUser<'_> {
             (0..=4, _) => self.append(&log, random.within(BLOCK_BYTES_MIN..=2 * u64::from(CHUNK_BYTES))).await,
             (5, _) => self.read_log(&log, false).await,
             (6..=7, Some(own)) => self.copy(own).await,
-            (8, _) => self.restore().await,
+            (8, _) => self.restore(random).await,
             _ => self.edit(&FileName::new(format!("documents/{}", self.number))?, random).await,
         }
     }
@@ -136,7 +140,7 @@ impl CheckedUser<'_> {
     ) -> Result<Option<(FileInfo, Vec<u8>)>, AnyError> {
         let client = self.user.client();
         let reading = async {
-            let info = client.tree().stat(FileTarget::Name(name.clone())).await?;
+            let info = client.tree().stat(name.clone()).await?;
             let bytes = client.download(&info, &DownloadRequest::default())?.read_all().await?;
             Ok::<_, ClientError>((info, bytes))
         };
@@ -161,7 +165,7 @@ impl CheckedUser<'_> {
         let number = composed.draw_content(0).seed - FIRST_SEED;
         let to = FileName::new(format!("copies/{number}"))?;
         let began = Instant::now();
-        let copying = self.user.client().tree().copy(FileTarget::Name(own.clone()), to.clone(), Replace::Never);
+        let copying = self.user.client().tree().copy(own.clone(), to.clone(), Replace::Never);
         let outcome = match self.finish("copy", own, copying).await? {
             Ok(info) => {
                 let (_, content) = self.content(&FileInfo { name: own.clone(), ..info })?;
@@ -175,91 +179,66 @@ impl CheckedUser<'_> {
         Ok(())
     }
 
-    /// Deletes the newest copy and restores it.
-    async fn restore(&self) -> Verdict {
+    /// Deletes the newest copy, and restores it or sometimes purges it. Sometimes it gets another name first.
+    async fn restore(&self, random: &mut Random) -> Verdict {
         let composed = &self.shared.composed;
         // While the copy is not in the list, nobody else deletes it, and it need not exist.
         let Some((copy, content)) = composed.copies.borrow_mut().pop_last() else { return Ok(()) };
-        let client = self.user.client();
-        let began = Instant::now();
-        let deletion = client.tree().delete(FileTarget::Name(copy.clone()));
-        if let Err(error) = self.finish("delete", &copy, deletion).await? {
-            self.log("delete", &copy, began, Outcome::Unknown, error.to_string());
-            return Ok(());
+        if random.chance(300_000) {
+            self.link(&copy, content).await?;
         }
-        let outcome =
-            match self.finish("restore", &copy, client.tree().restore(&copy, copy.clone(), Replace::Never)).await? {
-                Ok(info) => {
-                    composed.copies.borrow_mut().insert(copy.clone(), content);
-                    (Outcome::Done, format!("as file {}", info.file))
-                }
-                Err(error @ ClientError::NotFound { .. }) => return Err(wrong(&copy, error).into()),
+        let (tree, began) = (self.user.client().tree(), Instant::now());
+        let deleted = match self.finish("delete", &copy, tree.delete(copy.clone(), None)).await? {
+            Ok(deleted) => deleted,
+            Err(error @ ClientError::NotFound { .. }) => return Err(wrong(&copy, error).into()),
+            Err(error) => {
+                self.log("delete", &copy, began, Outcome::Unknown, error.to_string());
+                return Ok(());
+            }
+        };
+        if random.chance(200_000) {
+            let outcome = match self.finish("purge", &copy, tree.purge(copy.as_str(), true)).await? {
+                Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
                 Err(error) => (Outcome::Unknown, error.to_string()),
             };
+            self.log("purge", &copy, began, outcome.0, outcome.1);
+            return Ok(());
+        }
+        let outcome = match self.finish("restore", &copy, tree.restore(&copy, copy.clone(), Replace::Never)).await? {
+            Ok(info) if info.revision() != deleted.revision() => {
+                return Err(wrong(&copy, format!("{} is restored as {}", deleted.revision(), info.revision())).into());
+            }
+            Ok(info) => {
+                composed.copies.borrow_mut().insert(copy.clone(), content);
+                (Outcome::Done, format!("file {}", info.inode))
+            }
+            Err(error @ ClientError::NotFound { .. }) => return Err(wrong(&copy, error).into()),
+            Err(error) => (Outcome::Unknown, error.to_string()),
+        };
         self.log("restore", &copy, began, outcome.0, outcome.1);
         Ok(())
     }
 
-    /// Replaces a random range of a document that only this user writes. Creates the document first.
-    async fn edit(&self, document: &FileName, random: &mut Random) -> Verdict {
-        let composed = &self.shared.composed;
-        let began = Instant::now();
-        if composed.documents.borrow().get(document).is_none() {
-            let first = bytes_of(composed.draw_content(3 * u64::from(CHUNK_BYTES) / 2));
-            let mut documents = composed.documents.borrow_mut();
-            documents.insert(document.clone(), vec![first]);
-        }
-        let Some((info, bytes)) = self.read_composed(document, false).await? else {
-            // A creation whose outcome is unknown is repeated with the same content.
-            let first = composed.documents.borrow()[document][0].clone();
-            let request = self.composed_request(document, Replace::Never)?;
-            let created = self.user.client().upload(bytes::Bytes::from(first), request);
-            drop(self.finish("edit", document, created).await?);
-            return Ok(());
-        };
-        self.check_document(document, &bytes)?;
-        composed.existing.borrow_mut().insert(document.clone());
-        let from = random.within(0..=info.size);
-        let to = random.within(from..=info.size.min(from + u64::from(CHUNK_BYTES)));
-        let inserted = bytes_of(composed.draw_content(random.within(0..=3 * u64::from(CHUNK_BYTES) / 2)));
-        let [head, tail] = [from, to].map(|place| usize::try_from(place).unwrap_or(0));
-        let edit = (random.within(0..=2) > 0).then(|| draw_edit(&info, from..to, inserted.len() as u64, random));
-        let expected = match &edit {
-            Some(edit) => edited(bytes, edit, &inserted),
-            None => [&bytes[..head], &inserted, &bytes[tail..]].concat(),
-        };
-        let candidates = |change: &dyn Fn(&mut Vec<Vec<u8>>)| {
-            change(composed.documents.borrow_mut().entry(document.clone()).or_default());
-        };
-        candidates(&|contents| contents.push(expected.clone()));
-        let (client, request) = (self.user.client(), self.composed_request(document, Replace::Edit)?);
-        let editing = async {
-            match edit {
-                Some(edit) => {
-                    client.commit_edit(&client.stage(bytes::Bytes::from(inserted), request).await?, edit).await
-                }
-                None => client.splice(&info, from..to, &inserted[..]).await,
+    /// Gives a copy another name.
+    async fn link(&self, copy: &FileName, content: Content) -> Verdict {
+        let (composed, tree, began) = (&self.shared.composed, self.user.client().tree(), Instant::now());
+        let to = FileName::new(format!("links/{}", composed.draw_content(0).seed - FIRST_SEED))?;
+        let linking = async { tree.link(tree.stat(copy.clone()).await?.inode, to.clone(), false).await };
+        let outcome = match self.finish("link", copy, linking).await? {
+            Ok(_) => {
+                composed.links.borrow_mut().insert(to.clone(), content);
+                (Outcome::Done, format!("as {to}"))
             }
-        };
-        let outcome = match self.finish("edit", document, editing).await? {
-            // An earlier edit with an unknown outcome can no longer take effect.
-            Ok(info) => {
-                candidates(&|contents| *contents = vec![expected.clone()]);
-                (Outcome::Done, format!("{from} to {to}, {} bytes", info.size))
+            Err(error @ (ClientError::NotFound { .. } | ClientError::NameExists { .. })) => {
+                return Err(wrong(copy, error).into());
             }
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
-        self.log("edit", document, began, outcome.0, outcome.1);
+        self.log("link", copy, began, outcome.0, outcome.1);
         Ok(())
     }
 
-    fn check_document(&self, document: &FileName, bytes: &Vec<u8>) -> Result<(), Failure> {
-        self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
-        let is_known = self.shared.composed.documents.borrow()[document].contains(bytes);
-        if is_known { Ok(()) } else { Err(wrong(document, format!("{} bytes that nobody wrote", bytes.len()))) }
-    }
-
-    /// Reads all logs, documents and copies at the end of a run.
+    /// Reads all logs, documents, copies and links at the end of a run.
     pub async fn check_composed(&self) -> Verdict {
         let composed = &self.shared.composed;
         let logs: Vec<FileName> = composed.logs.borrow().keys().cloned().collect();
@@ -273,8 +252,8 @@ impl CheckedUser<'_> {
                 self.check_document(&document, &bytes)?;
             }
         }
-        let copies = composed.copies.borrow().clone();
-        for (copy, content) in copies {
+        let copies = [&composed.copies, &composed.links].map(|names| names.borrow().clone());
+        for (copy, content) in copies.into_iter().flatten() {
             if let Some((_, bytes)) = self.read_composed(&copy, true).await?
                 && bytes != bytes_of(content)
             {
@@ -287,30 +266,6 @@ impl CheckedUser<'_> {
 
 fn wrong(name: &FileName, detail: impl std::fmt::Display) -> Failure {
     Failure::correctness(BYTES_ARE_CORRECT, format!("{name}: {detail}"))
-}
-
-/// Returns an edit that makes a hole, writes `uploaded` bytes behind it, and changes the size.
-fn draw_edit(file: &FileInfo, hole: std::ops::Range<u64>, uploaded: u64, random: &mut Random) -> Edit {
-    let end = hole.end + uploaded;
-    let ranges = [(hole.clone(), true), (hole.end..end, false)].into_iter().filter(|(range, _)| !range.is_empty());
-    let is_in_place = hole.start < hole.end && random.within(0..=3) > 0;
-    Edit {
-        base: Some(file.revision()),
-        ranges: ranges.map(|(range, is_hole)| EditedRange { span: range.into(), is_hole }).collect(),
-        size: end + random.within(0..=u64::from(CHUNK_BYTES)),
-        attributes: AttributeChange::default(),
-        target: if is_in_place { EditTarget::InPlace } else { EditTarget::Successor(file.revision()) },
-    }
-}
-
-/// Returns the bytes of a file after an edit from [`draw_edit`].
-fn edited(mut bytes: Vec<u8>, edit: &Edit, uploaded: &[u8]) -> Vec<u8> {
-    bytes.resize(edit.size as usize, 0);
-    for EditedRange { span, is_hole } in &edit.ranges {
-        let part = &mut bytes[span.offset as usize..span.end() as usize];
-        if *is_hole { part.fill(0) } else { part.copy_from_slice(uploaded) }
-    }
-    bytes
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::{CheckedUser, ONLY_WRITTEN_DATA_IS_SEEN, OperationResult};
 use crate::history::{Operation, Outcome};
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::ClientError;
-use dfs_core::id::FileId;
+use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{FileInfo, ListEntry, ListLevel, ListUploads, OpenUpload};
 use std::cmp::Reverse;
@@ -43,7 +43,7 @@ impl CheckedUser<'_> {
                     .user
                     .client()
                     .tree()
-                    .list_level_page(&ListLevel { prefix, after, limit: PAGE_ENTRIES })
+                    .list_level_page(&ListLevel { start: InodeId::ROOT, prefix, after, limit: PAGE_ENTRIES })
                     .await?;
                 for entry in page.entries {
                     texts.push(entry.text());
@@ -79,7 +79,7 @@ impl CheckedUser<'_> {
         let mut uploads: Vec<OpenUpload> = Vec::new();
         let all = async {
             loop {
-                let after = uploads.last().map(|last| (last.name.clone(), last.file));
+                let after = uploads.last().map(|last| (last.name.clone(), last.blob));
                 let request = ListUploads { prefix: prefix.to_string(), after, limit: PAGE_ENTRIES };
                 let page = self.user.client().tree().list_uploads_page(&request).await?;
                 uploads.extend(page.uploads);
@@ -89,8 +89,8 @@ impl CheckedUser<'_> {
             }
         };
         let listed = self.finish("list uploads", prefix, all).await?;
-        let order: Vec<(&FileName, Reverse<FileId>)> =
-            uploads.iter().map(|upload| (&upload.name, Reverse(upload.file))).collect();
+        let order: Vec<(&FileName, Reverse<BlobNumber>)> =
+            uploads.iter().map(|upload| (&upload.name, Reverse(upload.blob))).collect();
         self.check_order(&order)?;
         let is_unknown = |upload: &&OpenUpload| !self.shared.oracle.has_upload(&upload.name, upload.size_hint);
         if let Some(upload) = uploads.iter().find(is_unknown) {

@@ -30,13 +30,13 @@ impl CheckedUser<'_> {
         let moving = self.user.client().tree().move_name(from.clone(), to.clone());
         let moved = self.finish("move", from, moving).await?;
         let (outcome, message) = match &moved {
-            Ok(MovedName::File(info)) => (Outcome::Done, format!("to {to}, file {}", info.file)),
+            Ok(MovedName::File(info)) => (Outcome::Done, format!("to {to}, file {}", info.inode)),
             Ok(MovedName::Directory) => (Outcome::Done, format!("to {to}, {} files", files.len())),
             Err(ClientError::NotFound { .. }) => (Outcome::NotFound, "not found".to_owned()),
             Err(error @ ClientError::NameExists { .. }) => (Outcome::Exists, error.to_string()),
-            Err(error @ ClientError::Refused(Refusal::NameConflict | Refusal::NameTooLong)) => {
-                (Outcome::Failed, error.to_string())
-            }
+            Err(
+                error @ ClientError::Refused(Refusal::NameConflict | Refusal::NameTooLong | Refusal::MoveIntoItself),
+            ) => (Outcome::Failed, error.to_string()),
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
         if matches!(moved, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from) {

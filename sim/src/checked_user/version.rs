@@ -13,16 +13,18 @@ use tokio::time::sleep;
 pub const VERSIONS_ARE_NOT_MIXED: &str = "versions-are-not-mixed";
 
 impl CheckedUser<'_> {
-    /// Looks up the id of a file and reads the file in two halves with a pause in between, like an interrupted reader.
+    /// Looks up the revision of a file and reads it in two halves with a pause in between, like an interrupted reader.
     pub async fn read_in_halves(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
-            let stat = self.user.client().tree().stat(FileTarget::Name(name.clone()));
+            let stat = self.user.client().tree().stat(name.clone());
             let read = match self.finish("read", name, stat).await? {
                 Ok(info) => self.read_halves(name, info, pause).await?,
                 Err(error) => Err(error),
             };
-            if let Err(ClientError::NotFound { target: FileTarget::Id(file) }) = read {
-                let detail = format!("file {file} is gone, although it was deleted only after {name} was looked up");
+            if let Err(ClientError::NotFound { target: target @ (FileTarget::Inode(_) | FileTarget::Revision(_)) }) =
+                &read
+            {
+                let detail = format!("{target} is gone, although it was deleted only after {name} was looked up");
                 return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
             }
             self.found(read)
@@ -34,7 +36,7 @@ impl CheckedUser<'_> {
     pub async fn read_with_pause(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let client = self.user.client();
-            let info = match client.tree().stat(FileTarget::Name(name.clone())).await {
+            let info = match client.tree().stat(name.clone()).await {
                 Ok(info) => info,
                 Err(error) => return self.found(Err(error)),
             };
@@ -69,7 +71,7 @@ impl CheckedUser<'_> {
             let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
             let client = self.user.client();
             let download = async {
-                let read = client.tree().stat(FileTarget::Id(info.file)).await?;
+                let read = client.tree().stat(FileTarget::Revision(info.revision())).await?;
                 checker.read(client.download(&read, &request)?).await?;
                 Ok(read)
             };
@@ -78,9 +80,10 @@ impl CheckedUser<'_> {
                 Err(error) => return Ok(Err(error)),
             };
             let wrong_byte = checker.verdict().err().map(|wrong| wrong.to_string());
-            let other_file = (read.file != info.file).then(|| format!("file {} was read", read.file));
+            let other_file =
+                (read.revision() != info.revision()).then(|| format!("revision {} was read", read.revision()));
             if let Some(wrong) = wrong_byte.or(other_file) {
-                let detail = format!("{name} was read as file {}, then: {wrong}", info.file);
+                let detail = format!("{name} was read as revision {}, then: {wrong}", info.revision());
                 return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
             }
         }

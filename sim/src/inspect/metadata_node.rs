@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// Number of chunk groups that are read at once. A group consists of consecutive chunks of a file.
+/// Number of chunk groups that are read at once. A group consists of consecutive chunks of a blob.
 const PAGE_GROUPS: usize = 1024;
 
 /// Updates `view` with everything that has changed on the node.

@@ -1,14 +1,17 @@
 //! The tables of the metadata state, exactly as they are stored.
 //!
-//! This module derives nothing from the tables. Invariants compare the tables with each other and derive what they need
+//! This module only joins rows that belong together. Invariants compare the tables with each other, and derive what they need
 //! themselves.
 
-use dfs_core::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
+use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, UploadNonce};
 use dfs_core::meta::inspect::{
-    Counters, DirectoryRecord, EntryTarget, ExtentRecord, FileRecord, FileState, FreedContent, GroupRecord,
-    QueueBounds, ReceiptRecord, RequestRecord, StateRecord, record,
+    BlobRecord, BlobState, Counters, EntryTarget, ExtentRecord, FreedBlob, GroupRecord, InodeBody, InodeRecord,
+    InodeReservation, OldVersion, QueueBounds, ReceiptRecord, RequestRecord, StateRecord, TrashKey, TrashRecord,
+    UploadRecord, VersionId, VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
+use dfs_core::quorum::Redundancy;
+use dfs_core::range::FileSpan;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::time::ClusterTime;
 use dfs_engine::key_value::{KeyValueView, pages};
@@ -20,46 +23,68 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateTables {
     pub counters: Counters,
-    /// The file ids that recoveries of the metadata have skipped.
-    pub skipped: Vec<Range<FileId>>,
+    /// The blob numbers that recoveries of the metadata have skipped.
+    pub skipped: Vec<Range<BlobNumber>>,
     /// The setting of this name, if the cluster is initialised.
     pub write_domains_max: Option<u64>,
-    /// File ids by parent directory and name.
-    pub file_entries: BTreeMap<(DirectoryId, String), FileId>,
-    /// Directory ids by parent directory and name.
-    pub directory_entries: BTreeMap<(DirectoryId, String), DirectoryId>,
-    pub directories: BTreeMap<DirectoryId, DirectoryRecord>,
-    /// The records of all versions of files, by file id.
-    pub files: BTreeMap<FileId, FileRecord>,
-    pub groups: BTreeMap<(FileId, GroupIndex), GroupRecord>,
-    /// File ids of unfinished uploads, by the random number (nonce) that identifies the upload.
-    pub nonces: BTreeMap<UploadNonce, FileId>,
-    /// File ids of unfinished uploads by file name, the newest first.
-    pub open_uploads: BTreeMap<String, Vec<FileId>>,
+    /// The ids of files by directory and name.
+    pub file_entries: BTreeMap<(InodeId, String), InodeId>,
+    /// The ids of directories by parent directory and name.
+    pub directory_entries: BTreeMap<(InodeId, String), InodeId>,
+    /// The files and directories. The root has no row until something is written to it.
+    pub inodes: BTreeMap<InodeId, InodeRecord>,
+    /// The second and further names of files: the file, a directory, and the name in it.
+    pub links: BTreeSet<(InodeId, InodeId, String)>,
+    /// The inode ids that clients can use, by the first id of each range.
+    pub reservations: BTreeMap<InodeId, InodeReservation>,
+    /// The extents of versions, by the commit that created the version and their position in its list.
+    pub extents: BTreeMap<(CommitNumber, u32), ExtentRecord>,
+    /// The versions that files no longer have.
+    pub old_versions: BTreeMap<VersionId, OldVersion>,
+    /// These versions with their last revision.
+    pub old_revisions: BTreeSet<(VersionId, CommitNumber)>,
+    pub trash: BTreeMap<TrashKey, TrashRecord>,
+    /// The items of the trash that users can list: the name, the number of the item, and the time of the removal.
+    pub removed: BTreeMap<(String, u64), ClusterTime>,
+    pub blobs: BTreeMap<BlobNumber, BlobRecord>,
+    /// The versions that use each blob, except its first user.
+    pub uses: BTreeSet<(BlobNumber, VersionId)>,
+    /// The unfinished uploads, by the random number (nonce) that identifies each.
+    pub uploads: BTreeMap<UploadNonce, UploadRecord>,
+    /// The blobs of unfinished uploads by file name, the newest first.
+    pub open_uploads: BTreeMap<String, Vec<BlobNumber>>,
+    /// The blobs of the uploads that a recovery has closed.
+    pub abandoned: BTreeMap<BlobNumber, FreedBlob>,
+    pub groups: BTreeMap<(BlobNumber, GroupIndex), GroupRecord>,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// Replies that the metadata service keeps, to return them again if a request is repeated.
     pub requests: BTreeMap<RequestId, RequestRecord>,
     /// The requests whose replies are kept, by their numbers in the order of execution.
     pub request_order: BTreeMap<u64, RequestId>,
     /// For each node and generation of its data directory, the groups of which it has copies. A group consists of
-    /// consecutive chunks of a file.
-    pub placed_on: BTreeSet<(NodeId, u32, FileId, GroupIndex)>,
+    /// consecutive chunks of a blob.
+    pub placed_on: BTreeSet<(NodeId, u32, BlobNumber, GroupIndex)>,
     /// The groups that need repair according to their records.
-    pub repair_needs: BTreeSet<(RecordedNeed, FileId, GroupIndex)>,
-    /// The extents of files by file version and offset.
-    pub extents: BTreeMap<(FileId, u64), ExtentRecord>,
-    /// Pairs of a file version and another one that has extents of its content.
-    pub uses: BTreeSet<(FileId, FileId)>,
-    /// File versions without a name, and since when they have had none.
-    pub unused: BTreeSet<(ClusterTime, FileId)>,
-    /// File versions that have lost their names, with these names.
-    pub removed: BTreeSet<(String, FileId)>,
-    /// Uploaded bytes that no file uses any more, by their number in the list.
-    pub freed: BTreeMap<u64, FreedContent>,
+    pub repair_needs: BTreeSet<(RecordedNeed, BlobNumber, GroupIndex)>,
+    /// Blobs that no version uses any more, by their number in the list.
+    pub freed: BTreeMap<u64, FreedBlob>,
     /// Receipts by number. A receipt reports that repair has made a copy of a chunk.
     pub receipts: BTreeMap<u64, ReceiptRecord>,
     /// The bounds of each queue, by the number of its table.
     pub queues: BTreeMap<u32, QueueBounds>,
+}
+
+/// A current or old version of a file.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredVersion<'t> {
+    pub id: VersionId,
+    pub record: &'t VersionRecord,
+    /// The redundancy that the file asks for, or asked for while it had this version.
+    pub redundancy: Redundancy,
+    /// True if the file no longer has this version.
+    pub is_old: bool,
+    /// True if it is the current version of a file with a name.
+    pub has_name: bool,
 }
 
 /// Reads the tables of a metadata state repeatedly. It decodes only what has changed.
@@ -98,12 +123,60 @@ impl StateTables {
         self.queues.get(&queue).copied().unwrap_or_default()
     }
 
-    /// True if the chunks of this file may belong to a file that a recovery of the metadata has lost.
-    pub fn is_quarantined(&self, file: FileId) -> bool {
-        match self.files.get(&file) {
-            Some(record) => record.state == FileState::Abandoned,
-            None => self.skipped.iter().any(|skipped| skipped.contains(&file)),
+    /// True if the chunks of this blob may belong to a file that a recovery of the metadata has lost.
+    pub fn is_quarantined(&self, blob: BlobNumber) -> bool {
+        match self.blobs.get(&blob) {
+            Some(record) => record.state == BlobState::Abandoned,
+            None => self.skipped.iter().any(|skipped| skipped.contains(&blob)),
         }
+    }
+
+    /// Returns the current versions of all files, and then the old ones.
+    pub fn versions(&self) -> impl Iterator<Item = StoredVersion<'_>> {
+        let current = self.inodes.iter().filter_map(|(inode, file)| {
+            let InodeBody::File(record, redundancy) = &file.body else { return None };
+            let (id, redundancy, has_name) = (record.id(*inode), *redundancy, file.first_link().is_some());
+            Some(StoredVersion { id, record, redundancy, is_old: false, has_name })
+        });
+        current.chain(self.old_versions.iter().map(|(id, old)| StoredVersion {
+            id: *id,
+            record: &old.version,
+            redundancy: old.redundancy,
+            is_old: true,
+            has_name: false,
+        }))
+    }
+
+    /// Returns the extents of a version, oldest first. A version that is a whole blob has one.
+    pub fn extents_of(&self, version: &VersionRecord) -> impl Iterator<Item = ExtentRecord> {
+        let (whole, rows) = match version.layout {
+            VersionLayout::Whole(blob) => {
+                let span = FileSpan { offset: 0, length: version.size };
+                (Some(ExtentRecord { span, blob: Some(blob), from: 0, commit: version.since }), None)
+            }
+            VersionLayout::Extents { count, .. } => {
+                (None, Some(self.extents.range((version.created, 0)..(version.created, count))))
+            }
+        };
+        whole.into_iter().chain(rows.into_iter().flatten().map(|(_, extent)| *extent))
+    }
+
+    /// Returns the versions that are recorded as users of a blob.
+    pub fn users(&self, blob: BlobNumber) -> impl Iterator<Item = VersionId> {
+        let first = match self.blobs.get(&blob) {
+            Some(BlobRecord { state: BlobState::Stored { first_user, .. }, .. }) => *first_user,
+            _ => None,
+        };
+        let others = self.uses.range((blob, VersionId { inode: InodeId(0), created: CommitNumber(0) })..);
+        first.into_iter().chain(others.take_while(move |(used, _)| *used == blob).map(|(_, user)| *user))
+    }
+
+    /// True if a file with a name uses this blob.
+    pub fn has_named_user(&self, blob: BlobNumber) -> bool {
+        self.users(blob).any(|VersionId { inode, created }| {
+            let file = self.inodes.get(&inode).filter(|file| file.first_link().is_some());
+            file.and_then(InodeRecord::version).is_some_and(|version| version.created == created)
+        })
     }
 
     /// Adds the record of a key-value pair to its table, or removes the record if `exists` is false.
@@ -124,35 +197,40 @@ impl StateTables {
                 let name = name.strip_suffix('/').map_or_else(|| format!("{name}/"), str::to_owned);
                 set_row(&mut self.directory_entries, (parent, name), directory, exists);
             }
-            Some(StateRecord::Directory(directory, record)) => {
-                set_row(&mut self.directories, directory, record, exists);
+            Some(StateRecord::Inode(inode, record)) => set_row(&mut self.inodes, inode, record, exists),
+            Some(StateRecord::Link(link, ())) => set_key(&mut self.links, link, exists),
+            Some(StateRecord::InodeReservation(first, ids)) => set_row(&mut self.reservations, first, ids, exists),
+            Some(StateRecord::Extent(key, extent)) => set_row(&mut self.extents, key, extent, exists),
+            Some(StateRecord::OldVersion((inode, created), old)) => {
+                set_row(&mut self.old_versions, VersionId { inode, created }, old, exists);
             }
-            Some(StateRecord::File(file, record)) => set_row(&mut self.files, file, record, exists),
-            Some(StateRecord::Group((file, group), record)) => {
-                set_row(&mut self.groups, (file, group), record, exists);
+            Some(StateRecord::OldRevision((inode, last, Reverse(created)), ())) => {
+                set_key(&mut self.old_revisions, (VersionId { inode, created }, last), exists);
             }
-            Some(StateRecord::Nonce(nonce, file)) => set_row(&mut self.nonces, nonce, file, exists),
-            Some(StateRecord::OpenUploads(name, files)) => set_row(&mut self.open_uploads, name, files, exists),
+            Some(StateRecord::Trash(key, item)) => set_row(&mut self.trash, key, item, exists),
+            Some(StateRecord::Removed((name, Reverse(number)), at)) => {
+                set_row(&mut self.removed, (name, number), at, exists);
+            }
+            Some(StateRecord::Blob(blob, record)) => set_row(&mut self.blobs, blob, record, exists),
+            Some(StateRecord::Use((blob, Reverse(inode), Reverse(created)), ())) => {
+                set_key(&mut self.uses, (blob, VersionId { inode, created }), exists);
+            }
+            Some(StateRecord::Upload(nonce, upload)) => set_row(&mut self.uploads, nonce, upload, exists),
+            Some(StateRecord::OpenUploads(name, blobs)) => set_row(&mut self.open_uploads, name, blobs, exists),
+            Some(StateRecord::Abandoned(number, blob)) => set_row(&mut self.abandoned, number, blob, exists),
+            Some(StateRecord::Group(group, record)) => set_row(&mut self.groups, group, record, exists),
             Some(StateRecord::Node(id, node)) => set_row(&mut self.nodes, id, node, exists),
             Some(StateRecord::Request(request, record)) => set_row(&mut self.requests, request, record, exists),
             Some(StateRecord::RequestOrder(number, request)) => {
                 set_row(&mut self.request_order, number, request, exists);
             }
-            Some(StateRecord::PlacedOn((node, generation, (file, group)), ())) => {
-                set_key(&mut self.placed_on, (node, generation, file, group), exists);
+            Some(StateRecord::PlacedOn((node, generation, (blob, group)), ())) => {
+                set_key(&mut self.placed_on, (node, generation, blob, group), exists);
             }
-            Some(StateRecord::RepairNeed((need, (file, group)), ())) => {
-                set_key(&mut self.repair_needs, (need, file, group), exists);
+            Some(StateRecord::RepairNeed((need, (blob, group)), ())) => {
+                set_key(&mut self.repair_needs, (need, blob, group), exists);
             }
-            Some(StateRecord::Extent((file, number), extent)) => {
-                set_row(&mut self.extents, (file, number.into()), extent, exists);
-            }
-            Some(StateRecord::Use((content, Reverse(file)), ())) => set_key(&mut self.uses, (content, file), exists),
-            Some(StateRecord::Unused((since, file), ())) => set_key(&mut self.unused, (since, file), exists),
-            Some(StateRecord::Removed((name, .., Reverse(file)), ())) => {
-                set_key(&mut self.removed, (name, file), exists)
-            }
-            Some(StateRecord::Freed(number, content)) => set_row(&mut self.freed, number, content, exists),
+            Some(StateRecord::Freed(number, blob)) => set_row(&mut self.freed, number, blob, exists),
             Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
             Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
             _ => {}

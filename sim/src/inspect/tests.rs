@@ -12,16 +12,17 @@ use crate::world::{MachineResources, SimWorld, WorldSettings};
 use bytes::Bytes;
 use dfs_client::UploadRequest;
 use dfs_core::checksum::ChunkSums;
-use dfs_core::id::{ClusterId, Epoch, FileId, RequestId, UploadNonce};
+use dfs_core::id::{BlobNumber, ClusterId, Epoch, OperationId, RequestId, UploadNonce};
 use dfs_core::meta::Caller;
-use dfs_core::meta::{self, CreateUpload, Entry, Initialise, Proposal};
+use dfs_core::meta::{self, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal};
 use dfs_core::name::FileName;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::{ClusterTime, WallTime};
+use dfs_core::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::RequestKey;
-use dfs_core::wire::metadata::{CommitFile, CreateFile, DeleteFile, FileTarget, Replace};
+use dfs_core::wire::metadata::{
+    CommitTarget, CreateBlob, DeleteFile, Expect, FileAttributes, FilePath, FinishedUpload, RequestKey, UploadTarget,
+};
 use dfs_engine::chunk_store::conformance::{Place, chunk, content, open, put};
 use dfs_engine::chunk_store::inspect::RecordCondition;
 use dfs_engine::chunk_store::{BeginWrite, ChunkStore};
@@ -209,21 +210,24 @@ fn only_changed_pairs_of_a_state_are_read() {
     apply(
         Initialise { cluster: ClusterId(1), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) }.into(),
     );
+    let (time, path) = (FileTime(0), |name| FilePath::from(FileName::new(name).unwrap()));
+    let key = |id| RequestKey { id: RequestId(id), first_tried: ClusterTime(1), time, operation: OperationId(1) };
     for (number, name) in [(1, "a"), (2, "d/b"), (3, "d/e/c")] {
-        let (name, nonce) = (FileName::new(name).unwrap(), UploadNonce(number.into()));
-        let (chunk_size, attributes) = (ChunkSize::default(), WallTime(0).into());
-        let size_hint = Some(0);
+        let (target, nonce, chunk_size) =
+            (UploadTarget::Create(path(name)), UploadNonce(number.into()), ChunkSize::default());
         let request =
-            CreateFile { name, nonce, chunk_size, attributes, size_hint, replication: None, replace: Replace::Never };
+            CreateBlob { target, nonce, chunk_size, size_hint: Some(0), replication: None, source_time: None };
         assert_eq!(apply(CreateUpload { request, nodes: Vec::new(), random: 7 }.into()).open_uploads.len(), 1);
-        let request = CommitFile { edit: None, file: FileId(number), nonce, size: 0, reports: Vec::new() };
-        let state = apply(request.into());
-        assert_eq!((state.nonces.len(), state.file_entries.len() as u64), (0, number));
+        let upload =
+            CheckedUpload::Open(FinishedUpload { blob: BlobNumber(number), nonce, size: 0, reports: Vec::new() });
+        let target = CommitTarget::Path(path(name), FileAttributes::from(time).into());
+        let commit = CheckedCommit { upload: Some(upload), ..CheckedCommit::whole(target, Expect::Absent, 0) };
+        let state = apply(key(number.into()).of(commit).into());
+        assert_eq!((state.uploads.len(), state.file_entries.len() as u64), (0, number));
     }
-    for (number, left) in [(2, (2, 2)), (3, (1, 0)), (1, (0, 0))] {
-        let (target, request) = (FileTarget::Id(FileId(number)), RequestId(number.into()));
-        let state = apply(RequestKey { id: request, first_tried: ClusterTime(1) }.of(DeleteFile { target }).into());
-        assert_eq!((state.file_entries.len(), state.directories.len()), left);
+    for (id, name, left) in [(4, "d/b", (2, 2)), (5, "d/e/c", (1, 0)), (6, "a", (0, 0))] {
+        let state = apply(key(id).of(DeleteFile { path: path(name), expected: None }).into());
+        assert_eq!((state.file_entries.len(), state.directory_entries.len()), left);
     }
 }
 
@@ -255,7 +259,7 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     invariants.check(&nodes(&cluster), InspectionDepth::Changes, truth, &tally).unwrap();
     let kept = "acknowledged-data-is-kept";
     assert!(tally.counts().invariants.get(kept) >= Some(&1), "{:?}", tally.counts());
-    acknowledged.push(AcknowledgedFile { file: FileId(99), ..acknowledged[0].clone() });
+    acknowledged.push(AcknowledgedFile { blob: Some(BlobNumber(99)), ..acknowledged[0].clone() });
     let truth = GroundTruth { acknowledged: &acknowledged, ..nothing };
     let failure = invariants.check(&nodes(&cluster), InspectionDepth::Changes, truth, &tally).unwrap_err();
     assert_eq!(failure.promise, kept, "metadata does not know the file: {failure}");

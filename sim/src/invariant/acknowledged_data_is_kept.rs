@@ -22,10 +22,10 @@ pub(super) struct AcknowledgedDataIsKept;
 fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedFile) -> Result<u64, String> {
     let mut facts = 0;
     for index in (0..file.chunks).map(ChunkIndex) {
-        match state.chunk(file.file, index) {
+        match file.blob.and_then(|blob| state.chunk(blob, index)) {
             Some(known) => check_chunk(evidence, known, file.write_quorum)?,
             None if state.is_complete => {
-                return Err(format!("metadata does not know chunk {}:{index} at {}", file.file, state.applied));
+                return Err(format!("metadata does not know chunk {index} of {} at {}", file.name, state.applied));
             }
             None => continue,
         }

@@ -36,7 +36,7 @@ impl Invariant for AcknowledgedDataSpansHosts {
         let mut facts = 0;
         for file in evidence.truth.acknowledged {
             let needed = registered.min(file.write_quorum.into()).min(self.allowed.unwrap_or(u64::MAX));
-            for known in (0..file.chunks).filter_map(|index| state.chunk(file.file, ChunkIndex(index))) {
+            for known in (0..file.chunks).filter_map(|index| state.chunk(file.blob?, ChunkIndex(index))) {
                 let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
                 let had_copy = |node: &&NodeRecord| {
                     let record = evidence.view.storage.get(&node.node).and_then(|node| node.records.get(&key));

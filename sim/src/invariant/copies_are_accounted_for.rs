@@ -38,7 +38,7 @@ impl CopiesAreAccountedFor {
             if *replaced == Some(*target) || (receipt.source == *target) != is_found {
                 return Err(format!("receipt {number}: node {target} copied chunk {chunk} from itself"));
             }
-            let group = tables.groups.get(&(chunk.blob.file, chunk.index.group()));
+            let group = tables.groups.get(&(chunk.blob.number, chunk.index.group()));
             let slot = chunk.index.slot();
             let present = group.filter(|group| epoch_of(group, slot) == Some(epoch));
             if let Some(checksum) = present.and_then(|group| group.checksum(slot)).filter(|sum| sum != read_back) {
@@ -91,14 +91,14 @@ impl Invariant for CopiesAreAccountedFor {
         let tables = &*state.tables;
         self.read_receipts(tables)?;
         let mut facts = 0;
-        for ((file, index), group) in &tables.groups {
-            let record = tables.files.get(file).ok_or_else(|| format!("group {index} of file {file} has no file"))?;
-            let blob = record.blob(*file);
+        for ((number, index), group) in &tables.groups {
+            let record = tables.blobs.get(number).ok_or_else(|| format!("blob {number} has a group, but no record"))?;
+            let blob = record.id(*number);
             for holder in group.holders() {
                 let node = tables.nodes.get(&holder.node);
                 if node.is_none_or(|node| holder.generation > node.generation || holder.verified_in > node.incarnation)
                 {
-                    return Err(format!("group {index} of file {file} has the holder {holder:?} on {node:?}"));
+                    return Err(format!("group {index} of blob {number} has the holder {holder:?} on {node:?}"));
                 }
                 self.check_holder(group, holder, |slot| ChunkId { blob, index: index.chunk(slot) })?;
                 facts += 1;
@@ -112,11 +112,11 @@ impl Invariant for CopiesAreAccountedFor {
 mod tests {
     use super::super::tests::{TestEvidence, digest, key};
     use super::*;
-    use dfs_core::id::{FileId, GroupIndex, Incarnation};
+    use dfs_core::id::{BlobNumber, GroupIndex, Incarnation};
     use dfs_core::meta::inspect::{PlacedNode, ReceiptRecord};
     use dfs_core::time::ClusterTime;
 
-    const GROUP: (FileId, GroupIndex) = (FileId(1), GroupIndex(0));
+    const GROUP: (BlobNumber, GroupIndex) = (BlobNumber(1), GroupIndex(0));
 
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
         let mut invariant = CopiesAreAccountedFor::default();

@@ -6,10 +6,11 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
-use dfs_core::id::{FileId, GroupIndex};
+use dfs_core::id::{BlobNumber, GroupIndex};
 use dfs_core::location::Domains;
-use dfs_core::meta::inspect::FileState;
-use dfs_core::meta::inspect::{FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE};
+use dfs_core::meta::inspect::{
+    BlobState, EntryTarget, FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE, Retention, TrashItem,
+};
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,47 +37,19 @@ fn compare_tables<T: Ord + Debug>(what: &str, stored: &BTreeSet<T>, derived: &BT
 }
 
 fn check_tables(tables: &StateTables) -> Result<u64, String> {
-    let mut facts = check_groups(tables)?;
+    let mut facts = check_groups(tables)? + check_uploads(tables)? + check_trash(tables)?;
+    facts += check_request_order(tables)? + check_freed(tables)?;
 
-    let (mut nonces, mut uploads) = (BTreeMap::new(), BTreeMap::<String, Vec<FileId>>::new());
-    let (mut files, mut bytes, mut removed_bytes, mut freed) = (0, 0, 0, 0);
-    let (mut unused, mut removed) = (BTreeSet::new(), BTreeSet::new());
-    for (file, record) in &tables.files {
-        match &record.state {
-            FileState::Open(open) => {
-                nonces.insert(open.nonce, *file);
-                uploads.entry(open.name.to_string()).or_default().insert(0, *file);
-            }
-            FileState::Committed(committed) => {
-                files += 1;
-                bytes += committed.size;
-            }
-            FileState::Removed(version) => {
-                removed.insert((version.name.to_string(), *file));
-                removed_bytes += version.size;
-                unused.insert(*file);
-            }
-            FileState::Appended(appended) if appended.size == 0 => {
-                unused.insert(*file);
-            }
-            FileState::Freed => freed += 1,
-            FileState::Appended(_) | FileState::Abandoned | FileState::Expired(_) => {}
-        }
+    let (counters, mut files, mut bytes, mut removed_bytes) = (&tables.counters, 0, 0_u64, 0_u64);
+    for version in tables.versions() {
+        let total = if version.has_name { &mut bytes } else { &mut removed_bytes };
+        *total = total.wrapping_add(version.record.size);
+        files += u64::from(version.has_name);
     }
-    facts += compare_tables("unused files", &tables.unused.iter().map(|(_, file)| *file).collect(), &unused)?;
-    facts += compare_tables("removed files", &tables.removed, &removed)?;
-    let uses = tables.extents.iter().filter_map(|((file, _), extent)| Some((extent.content?, *file)));
-    facts += compare_tables("uses", &tables.uses, &uses.filter(|(content, file)| content != file).collect())?;
-    facts += compare("nonces of uploads", &tables.nonces, &nonces)?;
-    facts += compare("uploads by name", &tables.open_uploads, &uploads)?;
-    facts += check_request_order(tables)?;
-    facts += check_freed(tables)? + compare("freed files", &tables.freed.len(), &freed)?;
-
-    let counters = &tables.counters;
-    facts += compare("open uploads", &counters.open_uploads, &(nonces.len() as u64))?;
     facts += compare("files", &counters.files, &files)?;
     facts += compare("bytes of files", &counters.file_bytes, &bytes)?;
-    facts += compare("bytes of removed files", &counters.removed_bytes, &removed_bytes)?;
+    facts += compare("bytes in the trash", &counters.removed_bytes, &removed_bytes)?;
+    facts += compare("reservations of inode ids", &counters.inode_reservations, &(tables.reservations.len() as u64))?;
     let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed);
     let nodes: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
     facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
@@ -86,12 +59,58 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     Ok(facts)
 }
 
+/// Checks the tables that lead to open and abandoned blobs. Returns the number of compared facts.
+fn check_uploads(tables: &StateTables) -> Result<u64, String> {
+    let (mut open, mut abandoned, mut names) =
+        (Vec::new(), BTreeSet::new(), BTreeMap::<String, Vec<BlobNumber>>::new());
+    for (number, blob) in &tables.blobs {
+        match &blob.state {
+            BlobState::Open(upload) => open.push((upload.nonce, *number)),
+            BlobState::Abandoned => drop(abandoned.insert((*number, blob.id(*number)))),
+            BlobState::Stored { .. } | BlobState::Freed => {}
+        }
+    }
+    let uploads = tables.uploads.iter().map(|(nonce, upload)| (*nonce, upload.blob)).collect();
+    let mut facts = compare_tables("uploads", &uploads, &open.iter().copied().collect())?;
+    for (nonce, number) in open.iter().rev() {
+        names.entry(tables.uploads[nonce].name.to_string()).or_default().push(*number);
+    }
+    facts += compare("uploads by name", &tables.open_uploads, &names)?;
+    facts += compare("open uploads", &tables.counters.open_uploads, &(open.len() as u64))?;
+    let listed = tables.abandoned.iter().map(|(number, listed)| (*number, listed.blob)).collect();
+    Ok(facts + compare_tables("abandoned uploads", &listed, &abandoned)?)
+}
+
+/// Checks the indexes and counters of the trash. Returns the number of compared facts.
+fn check_trash(tables: &StateTables) -> Result<u64, String> {
+    let (counters, mut removed, mut numbers) = (&tables.counters, Vec::new(), Vec::new());
+    for (key, record) in &tables.trash {
+        // Reclaim would never find an item before the first time.
+        let times = counters.first_in_trash[key.retention as usize]..=counters.time;
+        if !times.contains(&key.at) || key.number >= counters.next_trash {
+            return Err(format!("the trash has {key:?}, but only {times:?} and numbers below {}", counters.next_trash));
+        }
+        numbers.push(key.number);
+        if key.retention == Retention::Grace {
+            let origin = record.origin.as_ref().ok_or_else(|| format!("{key:?} has no name to be listed under"))?;
+            let slash = if matches!(record.item, TrashItem::Entry(EntryTarget::Directory(_))) { "/" } else { "" };
+            removed.push(([origin.name.as_str(), slash].concat(), key.number, key.at));
+        }
+    }
+    let mut facts = compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
+    let listed = tables.removed.iter().map(|((name, number), at)| (name, *number, *at)).collect();
+    let removed = removed.iter().map(|(name, number, at)| (name, *number, *at)).collect();
+    facts += compare_tables("removed names", &listed, &removed)?;
+    let revisions = tables.old_versions.iter().map(|(id, old)| (*id, old.version.commit)).collect();
+    Ok(facts + compare_tables("old revisions", &tables.old_revisions, &revisions)?)
+}
+
 /// Checks the indexes that repair uses to find groups. Returns the number of compared facts.
 fn check_groups(tables: &StateTables) -> Result<u64, String> {
     let (mut placed_on, mut needs) = (BTreeSet::new(), BTreeSet::new());
-    for ((file, index), group) in &tables.groups {
-        placed_on.extend(group.holders().iter().map(|holder| (holder.node, holder.generation, *file, *index)));
-        let replication = tables.files.get(file).map_or(0, |record| usize::from(record.replication));
+    for ((blob, index), group) in &tables.groups {
+        placed_on.extend(group.holders().iter().map(|holder| (holder.node, holder.generation, *blob, *index)));
+        let replication = tables.blobs.get(blob).map_or(0, |record| usize::from(record.copies()));
         let need = |slot| {
             let copies = || group.holders().iter().filter(move |holder| holder.held.has(slot));
             let checked = copies().filter(|holder| holder.verified.has(slot)).count();
@@ -102,32 +121,34 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
                     .then_some(RecordedNeed::Checks)
             }
         };
-        needs.extend(group.known().slots().filter_map(need).min().map(|need| (need, *file, *index)));
+        needs.extend(group.known().slots().filter_map(need).min().map(|need| (need, *blob, *index)));
     }
     let facts = compare_tables("groups of a node", &tables.placed_on, &placed_on)?;
     Ok(facts + compare_tables("groups that need repair", &tables.repair_needs, &needs)?)
 }
 
-/// Checks the list of freed content: no file uses it, and its groups are deleted in the order of the list. Returns the
+/// Checks the list of freed blobs: no version uses them, and their groups are deleted in the order of the list. Returns the
 /// number of compared facts.
 fn check_freed(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
-    for (number, content) in &tables.freed {
-        let file = content.blob.file;
-        let groups = tables.groups.range((file, GroupIndex(0))..=(file, GroupIndex(u32::MAX))).count();
-        if groups != content.groups as usize || groups > 0 && *number < counters.next_deletable {
-            return Err(format!("freed content {number} is {content:?}, and has {groups} groups"));
+    for (number, freed) in &tables.freed {
+        let blob = freed.blob.number;
+        let groups = tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))).count();
+        if groups != freed.groups as usize || groups > 0 && *number < counters.next_deletable {
+            return Err(format!("freed blob {number} is {freed:?}, and has {groups} groups"));
         }
-        let is_freed = tables.files.get(&file).is_some_and(|record| record.state == FileState::Freed);
+        let is_freed = tables.blobs.get(&blob).is_some_and(|record| record.state == BlobState::Freed);
         if !is_freed || !(tables.queue(FREED_QUEUE).first..tables.queue(FREED_QUEUE).next).contains(number) {
-            return Err(format!("content {number} is {content:?}, and cannot be in the list of freed content"));
+            return Err(format!("{freed:?} cannot be number {number} in the list of freed blobs"));
         }
     }
-    let bytes = tables.freed.values().map(|content| content.bytes).sum();
-    Ok(tables.freed.len() as u64 + compare("bytes of freed content", &counters.freed_bytes, &bytes)?)
+    let count = tables.blobs.values().filter(|record| record.state == BlobState::Freed).count();
+    let bytes = tables.freed.values().map(|freed| freed.bytes).sum();
+    let facts = tables.freed.len() as u64 + compare("freed blobs", &tables.freed.len(), &count)?;
+    Ok(facts + compare("bytes of freed blobs", &counters.freed_bytes, &bytes)?)
 }
 
-/// Checks that the results of administrative requests, which the metadata keeps for retries, have consecutive numbers,
+/// Checks that the results of requests, which the metadata keeps for retries, have consecutive numbers,
 /// the oldest first. Returns the number of compared facts.
 fn check_request_order(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
@@ -153,9 +174,10 @@ impl Invariant for IndexesMatchRecords {
 #[cfg(test)]
 mod tests {
     use super::super::tests::TestEvidence;
+    use super::super::tests::state::{FILE, blob};
     use super::*;
-    use dfs_core::id::{BlobId, NodeId, RequestId, UploadNonce};
-    use dfs_core::meta::inspect::{FileRecord, FreedContent};
+    use dfs_core::id::{BlobId, CommitNumber, NodeId, RequestId, UploadNonce};
+    use dfs_core::meta::inspect::{FreedBlob, VersionId};
     use dfs_core::time::ClusterTime;
 
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
@@ -166,20 +188,24 @@ mod tests {
     }
 
     #[test]
-    fn unused_files_and_uses_of_contents_are_indexed() {
-        assert!(fails(|state| state.unused.pop_first()));
-        assert!(fails(|state| state.unused.insert((ClusterTime(1), FileId(1)))));
-        assert!(fails(|state| state.uses.insert((FileId(1), FileId(2)))));
+    fn the_trash_is_indexed() {
+        assert!(fails(|state| state.removed.pop_first()));
+        assert!(fails(|state| state.removed.insert(("e".to_owned(), 0), ClusterTime(1))), "another time");
+        assert!(fails(|state| state.removed.insert(("d/a".to_owned(), 1), ClusterTime(1_000))), "only displaced");
+        assert!(fails(|state| state.old_revisions.pop_first()));
+        let current = VersionId { inode: FILE, created: CommitNumber(3) };
+        assert!(fails(|state| state.old_revisions.insert((current, CommitNumber(3)))));
+        assert!(fails(|state| state.counters.first_in_trash[1] = ClusterTime(1_001)));
+        assert!(fails(|state| state.counters.next_trash = 1));
     }
 
     #[test]
-    fn freed_content_has_no_file_and_is_counted() {
-        let freed = |file, groups, bytes, next_freed| {
+    fn a_freed_blob_has_no_file_and_is_counted() {
+        let freed = |number, groups, bytes, next_freed| {
             fails(|state| {
-                let blob = BlobId { file: FileId(file), random: 0 };
-                state.freed.insert(0, FreedContent { blob, groups, bytes });
-                let record = FileRecord { state: FileState::Freed, ..state.files[&FileId(1)].clone() };
-                state.files.entry(FileId(file)).or_insert(record);
+                let id = BlobId { number: BlobNumber(number), random: 0 };
+                state.freed.insert(0, FreedBlob { blob: id, groups, bytes });
+                state.blobs.entry(id.number).or_insert(blob(BlobState::Freed));
                 state.counters.freed_bytes = 7;
                 state.queues.entry(FREED_QUEUE).or_default().next = next_freed;
             })
@@ -193,15 +219,16 @@ mod tests {
 
     #[test]
     fn an_index_has_neither_missing_nor_extra_entries() {
-        let group = (NodeId(3), 0, FileId(1), GroupIndex(0));
+        let group = (NodeId(3), 0, BlobNumber(1), GroupIndex(0));
         assert!(fails(|state| state.placed_on.insert(group)));
         assert!(fails(|state| state.placed_on.pop_first()));
-        assert!(fails(|state| state.repair_needs.insert((RecordedNeed::Checks, FileId(1), GroupIndex(0)))));
+        assert!(fails(|state| state.repair_needs.insert((RecordedNeed::Checks, BlobNumber(1), GroupIndex(0)))));
         assert!(fails(|state| state.repair_needs.pop_first()));
-        assert!(fails(|state| state.nonces.clear()));
-        assert!(fails(|state| state.nonces.insert(UploadNonce(9), FileId(1))));
+        assert!(fails(|state| state.uploads.clear()));
+        assert!(fails(|state| state.uploads.insert(UploadNonce(9), state.uploads[&UploadNonce(2)].clone())));
+        assert!(fails(|state| state.blobs.insert(BlobNumber(3), blob(BlobState::Abandoned))));
         assert!(fails(|state| state.open_uploads.clear()));
-        assert!(fails(|state| state.open_uploads.insert("a".to_owned(), vec![FileId(1)])));
+        assert!(fails(|state| state.open_uploads.insert("a".to_owned(), vec![BlobNumber(1)])));
         assert!(fails(|state| state.request_order.clear()));
         assert!(fails(|state| state.request_order.insert(1, RequestId(7))));
         assert!(fails(|state| state.request_order.insert(0, RequestId(7))));
@@ -218,6 +245,6 @@ mod tests {
         assert!(fails(|state| state.queues.entry(REQUEST_QUEUE).or_default().first = 1));
         assert!(fails(|state| state.counters.oldest_request = Some(ClusterTime(0))));
         assert!(fails(|state| state.queues.entry(RECEIPT_QUEUE).or_default().next += 1));
-        assert!(fails(|state| state.removed.pop_first()));
+        assert!(fails(|state| state.counters.inode_reservations += 1));
     }
 }

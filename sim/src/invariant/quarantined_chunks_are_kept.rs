@@ -21,7 +21,7 @@ impl Invariant for QuarantinedChunksAreKept {
         let mut copies = BTreeSet::new();
         for (id, node) in &evidence.view.storage {
             let whole = node.records.values().filter(|record| record.whole().is_some()).map(|record| (*id, record.key));
-            copies.extend(whole.filter(|(_, key)| state.tables.is_quarantined(key.chunk.blob.file)));
+            copies.extend(whole.filter(|(_, key)| state.tables.is_quarantined(key.chunk.blob.number)));
         }
         if let Some((node, key)) =
             self.copies.difference(&copies).find(|(node, key)| !evidence.truth.destroyed.contains(*node, key))

@@ -40,8 +40,7 @@ impl Invariant for RepairKeepsCopies {
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
             let now: BTreeSet<NodeId> = known.holders.iter().copied().collect();
-            let needs =
-                state.tables.files.get(&key.chunk.blob.file).map_or(REPLICATION, |file| file.replication.into());
+            let needs = state.tables.blobs.get(&key.chunk.blob.number).map_or(REPLICATION, |blob| blob.copies().into());
             let lost = evidence.truth.destroyed.count(&key);
             if let Some((before, needed, lost_before)) = self.holders.get(&key) {
                 // A node with a new store has lost its old copy, even if it has received a new copy since then. So has

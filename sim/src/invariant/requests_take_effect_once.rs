@@ -1,93 +1,187 @@
 //! A user's request takes effect only once, however often the client repeats it.
 //!
-//! Repeated requests to create, allocate or commit an upload have no further effect, because they carry an upload
-//! number, a file id and an epoch. Deletions, moves and administrative requests carry a request id, and the metadata
-//! keeps the reply for a while. If such a request were executed again, it would get a new reply. So kept replies must
-//! not change, and every deletion and every move of a file must have a reply.
+//! Repeated requests to create or allocate an upload have no further effect, because they carry a nonce, a blob number and an epoch.
+//! Commits, deletions, moves, links and administrative requests carry a request id, and the metadata keeps the reply for a while. All
+//! commits of one write have the same id, even if they differ. If a request were executed again, it would get a new reply. So kept
+//! replies must not change, and every revision, deletion and further name of a file must have a reply of its own.
 //!
 //! The metadata drops old replies and those for which there is no room, and records up to which time replies were
-//! dropped. The check ignores requests before that time. It also ignores moves of directories, which change no file
-//! record.
+//! dropped. The check ignores requests before that time. It also ignores changes of directories.
 
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
-use dfs_core::id::{DirectoryId, FileId, RequestId, UploadNonce};
+use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::meta::Outcome;
-use dfs_core::meta::inspect::{FileState, RequestRecord};
-use dfs_core::time::ClusterTime;
-use dfs_core::wire::metadata::{MovedName, RemovalReason};
-use std::collections::BTreeMap;
+use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem};
+use dfs_core::time::{ClusterTime, FileTime};
+use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, RemovalReason};
 use std::collections::btree_map::Entry;
-
-/// The nonce of all copies of files. No upload creates them, and their requests have keys.
-const NO_UPLOAD: UploadNonce = UploadNonce(0);
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct RequestsTakeEffectOnce {
     /// Every reply that the metadata has ever kept, by request id.
     replies: BTreeMap<RequestId, RequestRecord>,
-    /// The request that deleted each file.
-    deletions: BTreeMap<FileId, RequestId>,
-    /// The file that each upload created.
-    uploads: BTreeMap<UploadNonce, FileId>,
-    /// The parent directory and the name of each file that could be read by its name at the last check.
-    places: BTreeMap<FileId, (DirectoryId, String)>,
-    /// Cluster time (the replicated clock) at the last check.
-    checked_at: ClusterTime,
+    /// These requests by the time of their execution.
+    executed: BTreeSet<(ClusterTime, RequestId)>,
+    /// The request that has caused each effect.
+    causes: BTreeMap<Effect, RequestId>,
+    /// The nonce of each blob that was open at the last check.
+    open: BTreeMap<BlobNumber, UploadNonce>,
+    /// The blob that each upload has stored.
+    stored: BTreeMap<UploadNonce, BlobNumber>,
+    /// The names of each file at the last check, each with its directory.
+    names: BTreeMap<InodeId, Vec<(InodeId, String)>>,
+    /// The counters at the last check.
+    counters: Counters,
+}
+
+/// A change that only one request can cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Commit(Revision),
+    /// The removal of a name that has given this ctime to a file.
+    Deletion(InodeId, FileTime),
+}
+
+/// What the replies say that were added since the last check.
+#[derive(Default)]
+struct NewReplies {
+    /// The time of each deletion, and its file. The reply to a deletion of many files does not name them.
+    deletions: Vec<(ClusterTime, Option<InodeId>)>,
+    /// The names that moves and links have given to files, without their directories.
+    names: BTreeSet<(InodeId, String)>,
+}
+
+impl NewReplies {
+    /// Adds a reply. Returns its effect if that can be identified.
+    fn add(&mut self, at: ClusterTime, outcome: Outcome) -> Option<Effect> {
+        match outcome {
+            // Merges and commits that change no bytes make no revision.
+            Outcome::CheckedCommit(Committed { file, previous }) if previous != Some(file.revision()) => {
+                return Some(Effect::Commit(file.revision()));
+            }
+            Outcome::DeleteFile(file) => {
+                self.deletions.push((at, Some(file.inode)));
+                return Some(Effect::Deletion(file.inode, file.changed));
+            }
+            Outcome::DeleteFiles(deleted) => {
+                self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
+            }
+            Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
+                self.names.insert((file.inode, file.name.base().to_owned()));
+            }
+            _ => {}
+        }
+        None
+    }
 }
 
 impl RequestsTakeEffectOnce {
-    fn add_replies(&mut self, tables: &StateTables) -> Result<(), String> {
+    fn add_replies(&mut self, tables: &StateTables) -> Result<NewReplies, String> {
+        let mut new = NewReplies::default();
         for (request, record) in &tables.requests {
             match self.replies.entry(*request) {
-                Entry::Vacant(vacant) => {
-                    vacant.insert(record.clone());
-                }
+                Entry::Vacant(vacant) => vacant.insert(record.clone()),
                 Entry::Occupied(known) if known.get() == record => continue,
                 Entry::Occupied(known) => {
-                    return Err(format!("the reply to request {request} was {:?}, and is {record:?}", known.get()));
+                    let [before, now] = [known.get(), record].map(|record| (record.at, record.outcome()));
+                    return Err(format!("the reply to request {request} was {before:?}, and is {now:?}"));
                 }
-            }
-            let deleted = match &record.outcome {
-                Outcome::DeleteFile(info) => std::slice::from_ref(&info.file),
-                Outcome::DeleteFiles(files) => files,
-                _ => &[],
             };
-            for file in deleted {
-                if let Some(other) = self.deletions.insert(*file, *request) {
-                    return Err(format!("file {file} was deleted by request {other}, and again by {request}"));
+            self.executed.insert((record.at, *request));
+            let outcome = record.outcome().ok_or_else(|| format!("the reply to request {request} is damaged"))?;
+            if let Some(effect) = new.add(record.at, outcome)
+                && let Some(other) = self.causes.insert(effect, *request)
+            {
+                return Err(format!("{effect:?} was caused by request {other}, and again by {request}"));
+            }
+        }
+        let mut recent = self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
+        match recent.find(|(_, request)| !tables.requests.contains_key(request)) {
+            Some((at, request)) => {
+                Err(format!("the reply to request {request} from {} ms was dropped too early", at.0))
+            }
+            None => Ok(new),
+        }
+    }
+
+    /// Checks that each file that was deleted since the last check has a reply of its own, from the same time.
+    fn check_deletions(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
+        for (key, record) in tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash) {
+            let is_deleted = record.origin.as_ref().is_some_and(|origin| origin.reason == RemovalReason::Deleted);
+            let (TrashItem::Entry(EntryTarget::File(file)), true) = (record.item, is_deleted) else { continue };
+            let find = |named| new.deletions.iter().position(|deletion| *deletion == (key.at, named));
+            match find(Some(file)).or_else(|| find(None)) {
+                Some(reply) => drop(new.deletions.swap_remove(reply)),
+                None if key.at < tables.counters.forgotten_before => {}
+                None => return Err(format!("file {file} was deleted at {} ms, and there is no such reply", key.at.0)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each revision since the last check has a reply.
+    fn check_commits(&self, tables: &StateTables) -> Result<(), String> {
+        let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
+        for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
+            let commits = tables.extents_of(version.record).map(|extent| extent.commit);
+            for commit in commits.chain([version.record.since, version.record.commit]).filter(is_new) {
+                let revision = Revision { inode: version.id.inode, commit };
+                if !self.causes.contains_key(&Effect::Commit(revision)) {
+                    return Err(format!("revision {revision} exists, and there is no reply to its commit"));
                 }
             }
         }
         Ok(())
     }
 
-    fn check_deletion(&self, tables: &StateTables, file: FileId, at: ClusterTime) -> Result<(), String> {
-        match self.deletions.get(&file).and_then(|request| tables.requests.get(request)) {
-            Some(reply) if reply.at == at => Ok(()),
-            Some(reply) => {
-                Err(format!("file {file} was deleted at {} ms, but the reply is from {} ms", at.0, reply.at.0))
+    /// Checks that there is a reply to a move or a link for each name that a known file has got. `replies` is `None` if some may
+    /// have been dropped.
+    fn check_names(&mut self, tables: &StateTables, replies: Option<&NewReplies>) -> Result<(), String> {
+        self.names.retain(|file, _| tables.inodes.contains_key(file));
+        for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some()) {
+            let (now, before) = (|| names_of(tables, *file, record), self.names.get(file));
+            if before.is_some_and(|before| now().eq(before.iter().map(|(directory, name)| (*directory, name)))) {
+                continue;
             }
-            None if at < tables.counters.forgotten_before => Ok(()),
-            None => Err(format!("file {file} was deleted, and there is no reply to such a request")),
+            let now: Vec<_> = now().map(|(directory, name)| (directory, name.clone())).collect();
+            for (_, name) in now.iter().filter(|name| before.is_some_and(|before| !before.contains(name))) {
+                if replies.is_some_and(|replies| !replies.names.contains(&(*file, name.clone()))) {
+                    return Err(format!(
+                        "file {file} has got the name {name:?}, and there is no reply to such a request"
+                    ));
+                }
+            }
+            self.names.insert(*file, now);
         }
+        Ok(())
     }
 
-    /// Checks that there is a reply to a move request for a file that has moved.
-    fn check_place(&self, tables: &StateTables, file: FileId, place: &(DirectoryId, String)) -> Result<(), String> {
-        let has_moved = self.places.get(&file).is_some_and(|before| before != place);
-        if !has_moved || self.checked_at < tables.counters.forgotten_before {
-            return Ok(());
+    /// Checks that no upload has stored two blobs.
+    fn check_uploads(&mut self, tables: &StateTables) -> Result<(), String> {
+        let open = tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
+        for (blob, nonce) in std::mem::replace(&mut self.open, open) {
+            if tables.blobs.get(&blob).is_some_and(|record| matches!(record.state, BlobState::Stored { .. }))
+                && let Some(other) = self.stored.insert(nonce, blob)
+            {
+                return Err(format!("one upload has stored both blob {other} and blob {blob}"));
+            }
         }
-        let is_reply = |record: &RequestRecord| match &record.outcome {
-            Outcome::MoveName(MovedName::File(info)) => info.file == file && info.name.base() == place.1,
-            _ => false,
-        };
-        if tables.requests.values().any(|record| record.at >= self.checked_at && is_reply(record)) {
-            return Ok(());
-        }
-        Err(format!("file {file} was moved to {:?}, and there is no reply to such a request", place.1))
+        Ok(())
     }
+}
+
+/// Returns the names of a file, each with its directory.
+fn names_of<'t>(
+    tables: &'t StateTables,
+    file: InodeId,
+    record: &'t InodeRecord,
+) -> impl Iterator<Item = (InodeId, &'t String)> {
+    let others = (record.links() > 1).then(|| tables.links.range((file, InodeId(0), String::new())..));
+    let others = others.into_iter().flatten().take_while(move |link| link.0 == file);
+    let first = record.first_link().map(|link| (link.directory, &link.component));
+    first.into_iter().chain(others.map(|(_, directory, name)| (*directory, name)))
 }
 
 impl Invariant for RequestsTakeEffectOnce {
@@ -98,39 +192,27 @@ impl Invariant for RequestsTakeEffectOnce {
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
-        self.add_replies(tables)?;
-        let mut places = BTreeMap::new();
-        for (file, record) in &tables.files {
-            let nonce = match &record.state {
-                FileState::Committed(committed) => {
-                    let place = (committed.directory, committed.component.clone());
-                    self.check_place(tables, *file, &place)?;
-                    places.insert(*file, place);
-                    committed.nonce
-                }
-                FileState::Removed(removed) => {
-                    if removed.reason == RemovalReason::Deleted {
-                        self.check_deletion(tables, *file, removed.at)?;
-                    }
-                    removed.nonce
-                }
-                FileState::Appended(appended) => appended.nonce,
-                FileState::Open(_) | FileState::Abandoned | FileState::Expired(_) | FileState::Freed => continue,
-            };
-            let known = *self.uploads.entry(nonce).or_insert(*file);
-            if known != *file && nonce != NO_UPLOAD {
-                return Err(format!("one upload created both file {known} and file {file}"));
-            }
+        let mut new = self.add_replies(tables)?;
+        let has_all_replies = self.counters.time >= tables.counters.forgotten_before;
+        self.check_deletions(tables, &mut new)?;
+        if has_all_replies {
+            self.check_commits(tables)?;
         }
-        (self.places, self.checked_at) = (places, tables.counters.time);
-        Ok((tables.requests.len() + tables.files.len()) as u64)
+        self.check_names(tables, has_all_replies.then_some(&new))?;
+        self.check_uploads(tables)?;
+        self.counters = tables.counters.clone();
+        Ok((tables.requests.len() + tables.inodes.len()) as u64)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{TestEvidence, committed, info};
+    use super::super::tests::TestEvidence;
+    use super::super::tests::state::{
+        DELETED, DIRECTORY, FILE, blob, committed, extent, info, linked, reply, trash_key,
+    };
     use super::*;
+    use dfs_core::meta::inspect::{TrashKey, TrashRecord, UploadRecord};
 
     /// Returns true if the invariant fails after this change to a consistent state.
     fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
@@ -143,21 +225,19 @@ mod tests {
         invariant.check(&test.evidence()).is_err()
     }
 
-    fn reply(at: u64, outcome: Outcome) -> RequestRecord {
-        RequestRecord { at: ClusterTime(at), outcome }
+    /// Like [`fails`], if requests with these outcomes were executed at 2,000 ms.
+    fn fails_with<R>(outcomes: &[Outcome], change: impl FnOnce(&mut StateTables) -> R) -> bool {
+        fails(|state| {
+            state.requests.extend((10..).zip(outcomes).map(|(id, outcome)| (RequestId(id), reply(2_000, outcome))));
+            change(state)
+        })
     }
 
     #[test]
     fn a_kept_reply_never_changes() {
-        let deleted = |state: &StateTables| state.requests[&RequestId(1)].clone();
-        assert!(fails(|state| {
-            let again = RequestRecord { at: ClusterTime(1_500), ..deleted(state) };
-            state.requests.insert(RequestId(1), again);
-        }));
-        assert!(fails(|state| {
-            let another = deleted(state);
-            state.requests.insert(RequestId(2), another);
-        }));
+        assert!(fails(|state| state.requests.get_mut(&RequestId(4)).unwrap().at = ClusterTime(1_500)));
+        assert!(fails(|state| state.requests.insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
+        assert!(fails(|state| state.requests.clear()));
         assert!(!fails(|state| {
             state.requests.clear();
             state.counters.forgotten_before = ClusterTime(1_001);
@@ -165,27 +245,63 @@ mod tests {
     }
 
     #[test]
-    fn deletions_and_moves_need_a_reply() {
-        assert!(fails(|state| state.requests.clear()));
-        let moves = |state: &mut StateTables, at: Option<u64>| {
-            state.files.insert(FileId(1), committed(1, 1, "moved", 100));
-            if let Some(at) = at {
-                let moved = Outcome::MoveName(MovedName::File(info(1, "moved", 100)));
-                state.requests.insert(RequestId(3), reply(at, moved));
-            }
-        };
-        assert!(!fails(|state| moves(state, Some(2_000))));
-        assert!(fails(|state| moves(state, None)));
-        assert!(fails(|state| moves(state, Some(1_000))), "the reply to an earlier move");
+    fn two_requests_cannot_have_the_same_effect() {
+        assert!(fails_with(&[Outcome::DeleteFile(info(DELETED, "e", 2))], |_| ()));
+        assert!(fails_with(&[committed(FILE, 3)], |_| ()));
+        let file = info(FILE, "a", 3);
+        assert!(!fails_with(&[Outcome::CheckedCommit(Committed { previous: Some(file.revision()), file })], |_| ()));
     }
 
     #[test]
-    fn an_upload_creates_one_file() {
-        assert!(fails(|state| {
-            state.files.insert(FileId(9), committed(1, 1, "b", 100));
-        }));
-        assert!(!fails(|state| {
-            state.files.insert(FileId(9), committed(9, 1, "b", 100));
-        }));
+    fn each_revision_needs_a_reply() {
+        let edits = |state: &mut StateTables| {
+            state.set_extents(FILE, &[extent(0..100, Some((1, 0)), 3), extent(0..1, None, 4), extent(1..2, None, 5)]);
+        };
+        assert!(!fails_with(&[committed(FILE, 4), committed(FILE, 5)], edits));
+        assert!(fails_with(&[committed(FILE, 4)], edits) && fails_with(&[committed(FILE, 5)], edits));
+    }
+
+    #[test]
+    fn each_deletion_needs_a_reply() {
+        let deletes = |at, count: u64| {
+            move |state: &mut StateTables| {
+                let record = TrashRecord {
+                    item: TrashItem::Entry(EntryTarget::File(FILE)),
+                    ..state.trash[&trash_key(0)].clone()
+                };
+                for number in 2..2 + count {
+                    state.trash.insert(TrashKey { at: ClusterTime(at), number, ..trash_key(0) }, record.clone());
+                }
+            }
+        };
+        let (one, listed) = ([Outcome::DeleteFile(info(FILE, "a", 3))], [Outcome::DeleteFiles(vec![false, true])]);
+        assert!(!fails_with(&one, deletes(2_000, 1)) && !fails_with(&listed, deletes(2_000, 1)));
+        assert!(fails_with(&one, deletes(2_000, 2)) && fails_with(&listed, deletes(2_000, 2)));
+        assert!(fails_with(&[], deletes(2_000, 1)) && fails_with(&one, deletes(2_001, 1)));
+    }
+
+    #[test]
+    fn moves_and_links_need_a_reply() {
+        let named = |inode| move |state: &mut StateTables| state.inode_mut(inode).place = linked(DIRECTORY, "new");
+        let moved = |name| [Outcome::MoveName(MovedName::File(info(FILE, name, 3)))];
+        assert!(!fails_with(&moved("d/new"), named(FILE)));
+        assert!(fails_with(&[], named(FILE)) && fails_with(&moved("d/other"), named(FILE)));
+        assert!(!fails_with(&[Outcome::MakeLink(ListEntry::File(info(DELETED, "d/new", 2)))], named(DELETED)));
+        assert!(fails_with(&moved("d/new"), named(DELETED)));
+    }
+
+    #[test]
+    fn an_upload_stores_one_blob() {
+        let (mut invariant, mut test) = (RequestsTakeEffectOnce::default(), TestEvidence::consistent());
+        let stored = || blob(BlobState::Stored { length: 1, first_user: None });
+        assert!(invariant.check(&test.evidence()).is_ok());
+        test.change_tables(|state| {
+            state.blobs.insert(BlobNumber(2), stored());
+            let again = UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
+            state.uploads.insert(UploadNonce(2), again);
+        });
+        assert!(invariant.check(&test.evidence()).is_ok(), "a late duplicate may open an upload");
+        test.change_tables(|state| state.blobs.insert(BlobNumber(9), stored()));
+        assert!(invariant.check(&test.evidence()).is_err());
     }
 }

@@ -1,93 +1,117 @@
-//! Ids are never reused, epochs and times never decrease, and a version of a file never changes.
+//! Ids are never reused, epochs and times never decrease, and blobs and the bytes of a revision never change.
 //!
-//! File ids come from a counter. Each time new nodes are chosen for a group of chunks, its epoch increases. A version
-//! of a file is uploaded, becomes visible, and is then deleted or replaced. It never returns to an earlier stage. A
-//! version changes only by further extents.
-//! Cluster time, which decides when things expire, never decreases.
+//! Blob numbers, inode ids and commit numbers come from counters. Each time new nodes are chosen for a group of chunks, its epoch
+//! increases. A blob is uploaded, stored, and then freed. It never returns to an earlier stage. An inode keeps its type, and its
+//! ctime rises with each revision. Cluster time, which decides when things expire, never decreases.
 //!
 //! The check compares the newest metadata state at two moments. It does not see changes that were undone in between.
+
+mod revision;
 
 use super::{Evidence, Invariant};
 use crate::inspect::{NewestState, StateTables};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, Epoch, FileId, GroupIndex, NodeId};
-use dfs_core::meta::inspect::{Counters, FileRecord, FileState};
+use dfs_core::id::{BlobNumber, ChunkId, CommitNumber, Epoch, GroupIndex, InodeId, NodeId};
+use dfs_core::limit::RESERVED_INODES;
+use dfs_core::meta::inspect::{BlobRecord, BlobState, Counters, InodeRecord, InodeReservation};
+use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::RemovalReason;
+use dfs_core::wire::metadata::FileType;
+use revision::RevisionHistory;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct VersionsAreImmutable {
     counters: Counters,
-    versions: BTreeMap<FileId, Version>,
+    /// Every blob that has ever existed.
+    blobs: BTreeMap<BlobNumber, KnownBlob>,
+    /// The inodes at the last check.
+    inodes: BTreeMap<InodeId, KnownInode>,
+    /// The reservations of inode ids at the last check.
+    reservations: BTreeMap<InodeId, InodeReservation>,
+    revisions: RevisionHistory,
     /// For each group of chunks and each epoch, the nodes that were chosen to store the group.
-    placements: BTreeMap<(FileId, GroupIndex), BTreeMap<Epoch, Vec<NodeId>>>,
+    placements: BTreeMap<(BlobNumber, GroupIndex), BTreeMap<Epoch, Vec<NodeId>>>,
     /// Epoch and checksum of all chunks whose upload has ended.
     chunks: BTreeMap<ChunkId, (Epoch, Digest)>,
 }
 
-/// The properties of a file version that cannot change, and the current stage of its life cycle.
+/// The properties of a blob that cannot change, and the current stage of its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Version {
+struct KnownBlob {
+    random: u64,
     chunk_size: ChunkSize,
-    size: Option<u64>,
-    extents: u32,
-    stage: VersionStage,
+    stage: BlobStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum VersionStage {
+enum BlobStage {
     Open,
-    Visible,
-    Removed(RemovalReason),
+    /// It has this length.
+    Stored(u64),
     Abandoned,
-    /// The uploaded bytes belong to another file.
-    Appended,
-    /// The version can no longer be restored, but other files use its content.
-    Expired,
-    /// No file uses the content of this version, or its record was removed.
+    /// No version uses the blob, or its record was removed.
     Freed,
 }
 
-impl Version {
-    fn of(record: &FileRecord) -> Version {
-        let (stage, size) = match &record.state {
-            FileState::Open(_) => (VersionStage::Open, None),
-            FileState::Committed(committed) => (VersionStage::Visible, Some(committed.size)),
-            FileState::Removed(removed) => (VersionStage::Removed(removed.reason), Some(removed.size)),
-            FileState::Abandoned => (VersionStage::Abandoned, None),
-            FileState::Appended(appended) => (VersionStage::Appended, Some(appended.size)),
-            FileState::Expired(_) => (VersionStage::Expired, None),
-            FileState::Freed => (VersionStage::Freed, None),
+impl KnownBlob {
+    fn of(record: &BlobRecord) -> KnownBlob {
+        let stage = match record.state {
+            BlobState::Open(_) => BlobStage::Open,
+            BlobState::Stored { length, .. } => BlobStage::Stored(length),
+            BlobState::Abandoned => BlobStage::Abandoned,
+            BlobState::Freed => BlobStage::Freed,
         };
-        let extents = record.revision(0).extents;
-        Version { chunk_size: record.chunk_size, size, extents, stage }
+        KnownBlob { random: record.random, chunk_size: record.chunk_size, stage }
     }
 
-    /// True if the version can have changed from `before` to its present state.
-    fn can_follow(&self, before: &Version) -> bool {
-        let valid_stage = match before.stage {
-            VersionStage::Open => true,
-            VersionStage::Visible => self.stage != VersionStage::Open,
-            VersionStage::Removed(_) => {
-                [before.stage, VersionStage::Expired, VersionStage::Freed].contains(&self.stage)
-            }
-            VersionStage::Appended | VersionStage::Expired | VersionStage::Abandoned => {
-                [before.stage, VersionStage::Freed].contains(&self.stage)
-            }
-            VersionStage::Freed => self.stage == before.stage,
-        };
-        let has_grown = self.extents > before.extents;
-        let valid_size = self.size.is_none() || before.size.is_none() || self.size == before.size || has_grown;
-        valid_stage && valid_size && self.chunk_size == before.chunk_size
+    /// True if the blob can have changed from `before` to its present state.
+    fn can_follow(&self, before: &KnownBlob) -> bool {
+        let is_valid_stage = before.stage == BlobStage::Open || [before.stage, BlobStage::Freed].contains(&self.stage);
+        is_valid_stage && (self.random, self.chunk_size) == (before.random, before.chunk_size)
     }
+}
+
+/// The properties of an inode that cannot change or cannot decrease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct KnownInode {
+    file_type: FileType,
+    /// The current revision; absent for a directory.
+    commit: Option<CommitNumber>,
+    changed: FileTime,
+}
+
+impl KnownInode {
+    fn of(record: &InodeRecord) -> KnownInode {
+        let commit = record.version().map(|version| version.commit);
+        KnownInode { file_type: record.attributes.file_type, commit, changed: record.changed }
+    }
+
+    /// True if the inode can have changed from `before` to its present state.
+    fn can_follow(&self, before: &KnownInode) -> bool {
+        let has_risen = if self.commit == before.commit {
+            self.changed >= before.changed
+        } else {
+            self.commit > before.commit && before.commit.is_some() && self.changed > before.changed
+        };
+        has_risen && self.file_type == before.file_type
+    }
+}
+
+/// True if a client can still give this id to a new file.
+fn is_unused(reservations: &BTreeMap<InodeId, InodeReservation>, inode: InodeId) -> bool {
+    let position = inode.0 % RESERVED_INODES;
+    let reservation = reservations.get(&InodeId(inode.0 - position));
+    reservation.is_some_and(|reserved| reserved.used[position as usize / 64] >> (position % 64) & 1 == 0)
 }
 
 fn check_counters(before: &Counters, now: &Counters) -> Result<u64, String> {
     let never_fall = [
         ("cluster time", before.time.0, now.time.0),
-        ("the next file id", before.next_file.0, now.next_file.0),
-        ("the next directory id", before.next_directory.0, now.next_directory.0),
+        ("the next blob number", before.next_blob.0, now.next_blob.0),
+        ("the next inode id", before.next_inode.0, now.next_inode.0),
+        ("the next commit number", before.next_commit.0, now.next_commit.0),
+        ("the next number in the trash", before.next_trash, now.next_trash),
         ("the number of copies made", before.copies_made, now.copies_made),
         ("the time of the last dropped reply", before.forgotten_before.0, now.forgotten_before.0),
     ];
@@ -98,35 +122,67 @@ fn check_counters(before: &Counters, now: &Counters) -> Result<u64, String> {
 }
 
 impl VersionsAreImmutable {
-    fn check_files(&mut self, tables: &StateTables) -> Result<u64, String> {
-        for (file, record) in &tables.files {
-            let now = Version::of(record);
-            match self.versions.get(file) {
-                Some(before) if now.can_follow(before) => {}
-                Some(before) => return Err(format!("file {file} was {before:?}, and is {now:?}")),
-                // Small files get ids that a leader has reserved before.
-                None if self.counters.is_reserved(*file) => {}
-                None if *file < self.counters.next_file || *file >= tables.counters.next_file => {
-                    let (from, to) = (self.counters.next_file, tables.counters.next_file);
-                    return Err(format!("file {file} is new, but new ids are from {from} to below {to}"));
-                }
-                None => {}
+    fn check_blobs(&mut self, tables: &StateTables) -> Result<u64, String> {
+        let new = self.counters.next_blob..tables.counters.next_blob;
+        for (blob, record) in &tables.blobs {
+            let now = KnownBlob::of(record);
+            match self.blobs.insert(*blob, now) {
+                Some(before) if now.can_follow(&before) => {}
+                Some(before) => return Err(format!("blob {blob} was {before:?}, and is {now:?}")),
+                // Small blobs get numbers that a leader has reserved before.
+                None if new.contains(blob) || self.counters.is_reserved(*blob) => {}
+                None => return Err(format!("blob {blob} is new, but new numbers are {new:?}")),
             }
-            self.versions.insert(*file, now);
         }
-        for (_, gone) in self.versions.iter_mut().filter(|(file, _)| !tables.files.contains_key(file)) {
-            gone.stage = VersionStage::Freed;
+        for (_, gone) in self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob)) {
+            gone.stage = BlobStage::Freed;
         }
-        Ok(tables.files.len() as u64)
+        Ok(tables.blobs.len() as u64)
+    }
+
+    fn check_inodes(&mut self, tables: &StateTables) -> Result<u64, String> {
+        let new = self.counters.next_inode..tables.counters.next_inode;
+        for (inode, record) in &tables.inodes {
+            let now = KnownInode::of(record);
+            let is_free = || new.contains(inode) || *inode == InodeId::ROOT || is_unused(&self.reservations, *inode);
+            match self.inodes.insert(*inode, now) {
+                Some(before) if now.can_follow(&before) => {}
+                Some(before) => return Err(format!("inode {inode} was {before:?}, and is {now:?}")),
+                None if is_free() && !is_unused(&tables.reservations, *inode) => {}
+                None => {
+                    return Err(format!(
+                        "inode {inode} is new, but its id was used or can be used again; new ids are {new:?}"
+                    ));
+                }
+            }
+        }
+        if self.inodes.len() > tables.inodes.len() {
+            self.inodes.retain(|inode, _| tables.inodes.contains_key(inode));
+        }
+        for (first, now) in &tables.reservations {
+            let is_valid = match self.reservations.get(first) {
+                Some(before) => {
+                    before.user == now.user && before.used.iter().zip(now.used).all(|(old, new)| old & !new == 0)
+                }
+                None => new.contains(first) && first.0 + RESERVED_INODES <= new.end.0,
+            };
+            if !is_valid {
+                return Err(format!(
+                    "the reservation of the inode ids from {first} has ids that were given out before"
+                ));
+            }
+        }
+        self.reservations.clone_from(&tables.reservations);
+        Ok(tables.inodes.len() as u64)
     }
 
     fn check_groups(&mut self, tables: &StateTables) -> Result<u64, String> {
         let mut facts = 0;
-        for ((file, index), group) in &tables.groups {
-            let known = self.placements.entry((*file, *index)).or_default();
+        for ((blob, index), group) in &tables.groups {
+            let known = self.placements.entry((*blob, *index)).or_default();
             let (highest, current) = (known.last_key_value().map(|(epoch, _)| *epoch), group.current().epoch);
             if highest.is_some_and(|highest| current < highest) {
-                return Err(format!("group {index} of file {file} is back at epoch {current}"));
+                return Err(format!("group {index} of blob {blob} is back at epoch {current}"));
             }
             for placement in group.placements() {
                 let nodes: Vec<NodeId> = placement.nodes.iter().map(|placed| placed.node).collect();
@@ -134,7 +190,7 @@ impl VersionsAreImmutable {
                 let before = known.entry(epoch).or_insert_with(|| nodes.clone());
                 if *before != nodes {
                     return Err(format!(
-                        "epoch {epoch} of group {index} of file {file} was placed on {before:?} and on {nodes:?}"
+                        "epoch {epoch} of group {index} of blob {blob} was placed on {before:?} and on {nodes:?}"
                     ));
                 }
                 facts += 1;
@@ -145,8 +201,7 @@ impl VersionsAreImmutable {
 
     fn check_chunks(&mut self, state: &NewestState) -> Result<u64, String> {
         for chunk in state.chunks.values() {
-            let version = self.versions.get(&chunk.chunk.blob.file);
-            if version.is_none_or(|version| version.stage == VersionStage::Open) {
+            if self.blobs.get(&chunk.chunk.blob.number).is_none_or(|blob| blob.stage == BlobStage::Open) {
                 continue;
             }
             let now = (chunk.epoch, chunk.checksum);
@@ -165,13 +220,15 @@ impl VersionsAreImmutable {
 impl Invariant for VersionsAreImmutable {
     const NAME: &'static str = "versions-are-immutable";
     const STATEMENT: &'static str =
-        "Ids are never reused, epochs and times never fall, and a version of a file never changes.";
+        "Ids are never reused, epochs and times never fall, and the bytes of a blob or a revision never change.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
         let tables = &*state.tables;
         let facts = check_counters(&self.counters, &tables.counters)?
-            + self.check_files(tables)?
+            + self.check_blobs(tables)?
+            + self.check_inodes(tables)?
+            + self.revisions.check(tables, self.counters.next_commit..tables.counters.next_commit)?
             + self.check_groups(tables)?
             + self.check_chunks(state)?;
         self.counters = tables.counters.clone();
@@ -180,83 +237,4 @@ impl Invariant for VersionsAreImmutable {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::tests::{TestEvidence, committed, key, placed};
-    use super::*;
-    use dfs_core::meta::inspect::GroupRecord;
-    use dfs_core::time::ClusterTime;
-
-    fn fails<R>(change: impl FnOnce(&mut NewestState) -> R) -> bool {
-        let mut invariant = VersionsAreImmutable::default();
-        let mut test = TestEvidence::consistent();
-        assert!(invariant.check(&test.evidence()).unwrap() > 10);
-        assert!(invariant.check(&test.evidence()).is_ok());
-        change(test.view.newest_state.as_mut().unwrap());
-        invariant.check(&test.evidence()).is_err()
-    }
-
-    fn changed<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
-        fails(|state| change(std::sync::Arc::make_mut(&mut state.tables)))
-    }
-
-    #[test]
-    fn counters_never_fall() {
-        assert!(!changed(|state| state.counters.time = ClusterTime(5_000)));
-        assert!(changed(|state| state.counters.time = ClusterTime(500)));
-        assert!(changed(|state| state.counters.next_file = FileId(4)));
-    }
-
-    #[test]
-    fn file_ids_are_never_reused() {
-        let new = |file, next| {
-            changed(|state| {
-                state.files.insert(FileId(file), committed(9, 1, "new", 0));
-                state.counters.next_file = FileId(next);
-            })
-        };
-        assert!(!new(5, 6));
-        assert!(new(5, 5), "beyond the counter");
-        let mut invariant = VersionsAreImmutable::default();
-        let mut test = TestEvidence::consistent();
-        assert!(invariant.check(&test.evidence()).is_ok());
-        let gone = test.change_tables(|state| state.files.remove(&FileId(3))).unwrap();
-        assert!(invariant.check(&test.evidence()).is_ok(), "a deleted file may be freed");
-        test.change_tables(|state| state.files.insert(FileId(3), gone));
-        assert!(invariant.check(&test.evidence()).is_err(), "a freed file may not return");
-    }
-
-    #[test]
-    fn a_version_never_returns_to_an_earlier_stage_or_changes() {
-        let becomes = |file, of: u64, record: fn(FileRecord) -> FileRecord| {
-            changed(|state| {
-                let record = record(state.files[&FileId(of)].clone());
-                state.files.insert(FileId(file), record);
-            })
-        };
-        assert!(becomes(1, 2, |open| open), "uploaded again");
-        assert!(becomes(3, 1, |visible| visible), "visible again");
-        assert!(becomes(4, 3, |deleted| deleted), "deleted after it was replaced");
-        assert!(becomes(1, 3, |deleted| deleted), "another size");
-        assert!(!becomes(1, 3, |mut deleted| {
-            let FileState::Removed(removed) = &mut deleted.state else { panic!("{deleted:?}") };
-            removed.size = 100;
-            deleted
-        }));
-        assert!(becomes(1, 1, |_| committed(1, 1, "a", 101)), "another size");
-        assert!(!becomes(1, 1, |_| committed(1, 0, "moved", 100)));
-    }
-
-    #[test]
-    fn an_epoch_has_one_placement_and_a_chunk_one_epoch() {
-        let place = (FileId(1), GroupIndex(0));
-        let replaced = |state: &mut StateTables, epoch, nodes: &[u64]| {
-            state.groups.insert(place, GroupRecord::new(Epoch(epoch), placed(nodes)));
-        };
-        assert!(!changed(|state| replaced(state, 2, &[1, 2, 4])));
-        assert!(changed(|state| replaced(state, 1, &[1, 2, 4])));
-        assert!(changed(|state| replaced(state, 0, &[1, 2, 3])));
-        let chunk = key(1, 0, 1).chunk;
-        assert!(fails(|state| state.chunks.get_mut(&chunk).unwrap().epoch = Epoch(2)));
-        assert!(!fails(|state| state.chunks.remove(&chunk)));
-    }
-}
+mod tests;

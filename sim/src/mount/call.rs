@@ -55,6 +55,10 @@ pub enum Call {
     List(String),
     Unlink(String),
     Rename(String, String),
+    /// Gives the file at the first path a further name.
+    Link(String, String),
+    /// Opens a file, and returns its inode number.
+    Identify(String),
     ReadFile(String),
     /// A mount truncates the file and writes it. The client gives the name to a new file.
     WriteFile(String, Bytes),
@@ -79,6 +83,7 @@ pub enum Reply {
     Done,
     Bytes(Bytes),
     Names(BTreeSet<String>),
+    Inode(u64),
 }
 
 impl Call {
@@ -91,7 +96,7 @@ impl Call {
             | Call::WriteFile(path, _)
             | Call::AppendFile(path, _) => vec![path],
             Call::Open(_, path, access) if access.writes() => vec![path],
-            Call::Rename(from, to) => vec![from, to],
+            Call::Rename(from, to) | Call::Link(from, to) => vec![from, to],
             _ => Vec::new(),
         }
     }
@@ -132,6 +137,7 @@ impl fmt::Debug for Reply {
         match self {
             Reply::Done => f.write_str("done"),
             Reply::Bytes(bytes) => write!(f, "{} bytes from {:02x?}", bytes.len(), &bytes[..bytes.len().min(4)]),
+            Reply::Inode(number) => write!(f, "inode {number}"),
             Reply::Names(names) => write!(f, "{names:?}"),
         }
     }

@@ -4,15 +4,14 @@ use super::call::{Call, Door, Reply, components};
 use super::kernel::Kernel;
 use crate::cluster::User;
 use crate::verdict::AnyError;
-use dfs_client::{ClientError, FileName, FileTarget, ReaderSource, Replace, UploadRequest};
+use dfs_client::{ClientError, FileName, ReaderSource, Replace, UploadRequest};
+use dfs_core::id::InodeId;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileAttributes, ListEntry, ListLevel};
+use dfs_core::wire::metadata::{FileAttributes, ListEntry, ListLevel, MoveName};
 use dfs_mount::{Errno, FileSystem, MountError, MountSettings};
 use std::time::Duration;
 use tokio::sync::Mutex;
-
-const ATTRIBUTES: FileAttributes = FileAttributes { modified: FileTime(0), mode: None, is_link: false, owner: None };
 
 /// The ways to one directory of the cluster.
 pub struct Doors<'w> {
@@ -24,7 +23,7 @@ pub struct Doors<'w> {
 impl<'w> Doors<'w> {
     /// Creates the directory `root`, and mounts it on the machines of the first two users.
     pub async fn start(users: [&'w User; 3], root: FileName) -> Result<Doors<'w>, AnyError> {
-        users[2].client().tree().make_directory(root.clone(), ATTRIBUTES).await?;
+        users[2].client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
         let kernels = [mount(users[0], &root).await?.into(), mount(users[1], &root).await?.into()];
         Ok(Doors { root, users, kernels })
     }
@@ -49,19 +48,26 @@ impl<'w> Doors<'w> {
     async fn ask(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
         let (client, tree) = (user.client(), user.client().tree());
         let name = |path| FileName::new(components(path).fold(self.root.to_string(), |above, name| above + "/" + name));
+        let attributes = FileAttributes::from(FileTime(0));
         match call {
-            Call::MakeDirectory(path) => tree.make_new_directory(name(path)?, ATTRIBUTES).await?,
-            Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false).await?,
-            Call::Unlink(path) => drop(tree.delete(FileTarget::Name(name(path)?)).await?),
-            Call::Rename(from, to) => drop(tree.rename(name(from)?, name(to)?, true).await?),
+            Call::MakeDirectory(path) => drop(tree.make_new_directory(name(path)?, attributes).await?),
+            Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false, None).await?,
+            Call::Unlink(path) => drop(tree.delete(name(path)?, None).await?),
+            Call::Rename(from, to) => {
+                let (from, to) = (name(from)?.into(), name(to)?.into());
+                tree.rename(MoveName { from, to, replaces: true, expected: None }).await?;
+            }
+            Call::Link(from, to) => drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?),
+            Call::Identify(path) => return Ok(Reply::Inode(tree.stat(name(path)?).await?.inode.0)),
             Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(name(path)?.as_str()).await?.into())),
             Call::AppendFile(path, bytes) => drop(client.append(name(path)?.as_str(), &bytes[..]).await?),
             Call::WriteFile(path, bytes) => {
-                let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, ATTRIBUTES) };
+                let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, attributes) };
                 client.upload(ReaderSource(&bytes[..]), request).await?;
             }
             Call::List(path) => {
-                let request = ListLevel { prefix: format!("{}/", name(path)?), after: None, limit: 100 };
+                let request =
+                    ListLevel { start: InodeId::ROOT, prefix: format!("{}/", name(path)?), after: None, limit: 100 };
                 let own = |entry: ListEntry| entry.text()[request.prefix.len()..].trim_end_matches('/').to_owned();
                 let names = tree.list_level_page(&request).await?.entries.into_iter().map(own);
                 return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));

@@ -7,7 +7,7 @@ use super::cache::{Caches, PAGE_BYTES, SharedCaches, pages_of};
 use super::call::{Access, Call, Descriptor, Reply, components, split};
 use bytes::Bytes;
 use dfs_core::wire::metadata::FileOwner;
-use dfs_mount::{AttributeRequest, CACHE_TIME, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin};
+use dfs_mount::{AttributeRequest, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin};
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +17,8 @@ use std::sync::Arc;
 const REQUEST_BYTES: u64 = 256 * 1024;
 /// Number of entries that fit into one reply. It is small, so that listings need several.
 const ENTRIES_PER_REPLY: usize = 3;
-const OWNER: FileOwner = FileOwner { user: 1000, group: 1000 };
+/// The programs run as root, so that permissions never matter.
+const OWNER: FileOwner = FileOwner { user: 0, group: 0 };
 
 pub struct Kernel {
     files: FileSystem,
@@ -58,7 +59,14 @@ impl Kernel {
             Call::RemoveDirectory(path) => self.retry(async |lookup| self.remove(path, true, lookup).await).await?,
             Call::Unlink(path) => self.retry(async |lookup| self.remove(path, false, lookup).await).await?,
             Call::Rename(from, to) => self.retry(async |lookup| self.rename(from, to, lookup).await).await?,
-            Call::ChangeDirectory(path) => self.working_directory = self.walk(path, Lookup::Cached).await?,
+            Call::Link(from, to) => self.retry(async |lookup| self.link(from, to, lookup).await).await?,
+            Call::Identify(path) => {
+                let file = self.open(path, Access::READ).await?;
+                return self.close(file).await.map(|()| Reply::Inode(file.inode.0));
+            }
+            Call::ChangeDirectory(path) => {
+                self.working_directory = self.retry(async |lookup| self.walk(path, lookup).await).await?
+            }
             Call::List(path) => {
                 return self.retry(async |lookup| self.list(path, lookup).await).await.map(Reply::Names);
             }
@@ -137,7 +145,7 @@ impl Kernel {
     async fn size(&self, inode: InodeNumber) -> Result<u64, Errno> {
         if !self.caches().inode(inode).is_valid() {
             let attributes = self.files.attributes(inode).await?;
-            self.caches().inode(inode).update(&attributes, CACHE_TIME);
+            self.caches().inode(inode).update(&attributes, attributes.valid);
         }
         Ok(self.caches().inode(inode).size)
     }
@@ -163,14 +171,28 @@ impl Kernel {
     async fn rename(&self, from: &str, to: &str, lookup: Lookup) -> Result<(), Errno> {
         let old = (self.walk(split(from).0, lookup).await?, split(from).1.to_owned());
         let new = (self.walk(split(to).0, lookup).await?, split(to).1.to_owned());
-        self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
-        self.find(new.0, &new.1, Lookup::Fresh).await?;
+        let moved = self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
+        if self.find(new.0, &new.1, Lookup::Fresh).await? == Some(moved) {
+            // Linux does nothing here, even if the old name is from a listing and outdated. The model has no such names.
+            return if lookup == Lookup::Cached { Err(Errno::STALE) } else { Ok(()) };
+        }
         self.files.rename(old.clone(), new.clone(), true).await?;
         let names = &mut self.caches().names;
         names.remove(&new);
         if let Some(moved) = names.remove(&old) {
             names.insert(new, moved);
         }
+        Ok(())
+    }
+
+    async fn link(&self, from: &str, to: &str, lookup: Lookup) -> Result<(), Errno> {
+        let inode = self.walk(from, lookup).await?;
+        let (directory, name) = (self.walk(split(to).0, lookup).await?, split(to).1);
+        if self.find(directory, name, Lookup::Fresh).await?.is_some() {
+            return Err(Errno::EXIST);
+        }
+        let entry = self.files.link(inode, directory, name).await?;
+        self.caches().enter(directory, name, &entry);
         Ok(())
     }
 
@@ -289,7 +311,7 @@ impl Kernel {
     async fn truncate(&self, file: OpenFile, size: u64) -> Result<(), Errno> {
         let request = AttributeRequest { size: Some(size), handle: Some(file.opened.handle), ..Default::default() };
         let attributes = self.files.set_attributes(file.inode, request).await?;
-        self.caches().inode(file.inode).update(&attributes, CACHE_TIME);
+        self.caches().inode(file.inode).update(&attributes, attributes.valid);
         Ok(())
     }
 

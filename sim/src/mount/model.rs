@@ -3,6 +3,7 @@
 //! - A door sees its own writes at once.
 //! - Others see a content that the file had at its last `fsync` or `close`, or later.
 //! - A file that is open while another door changes it may show any of its contents since the `open`, page by page.
+//! - Open files and working directories keep their identity under any name. All doors show the same inode numbers.
 
 use super::cache::{PAGE_BYTES, pages_of};
 use super::call::{Access, Call, Descriptor, Door, Reply, components, split};
@@ -21,6 +22,8 @@ pub struct Model {
     handles: BTreeMap<(Door, Descriptor), Handle>,
     /// The root if absent.
     working_directories: BTreeMap<Door, NodeNumber>,
+    /// The node of each inode number that a door has shown.
+    inodes: BTreeMap<u64, NodeNumber>,
 }
 
 #[derive(Default)]
@@ -51,6 +54,8 @@ enum Expected {
         range: Range<u64>,
         may_mix: bool,
     },
+    /// The inode number of this node.
+    Inode(NodeNumber),
     Names {
         required: BTreeSet<String>,
         allowed: BTreeSet<String>,
@@ -59,22 +64,38 @@ enum Expected {
 
 impl Model {
     pub fn new() -> Model {
-        Model { nodes: vec![Node::default()], handles: BTreeMap::new(), working_directories: BTreeMap::new() }
+        Model {
+            nodes: vec![Node::default()],
+            handles: BTreeMap::new(),
+            working_directories: BTreeMap::new(),
+            inodes: BTreeMap::new(),
+        }
     }
 
     /// Applies a call. Returns what is wrong with its result.
     pub fn check(&mut self, door: Door, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
-        if let (Call::ReadFile(path) | Call::Open(_, path, _), Err(Errno::NOENT)) = (call, result)
+        if let (Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _), Err(Errno::NOENT)) =
+            (call, result)
             && self.find(door, path).is_ok_and(|node| self.may_be_missing(door, node))
         {
             return Ok(());
         }
         match (self.apply(door, call), result) {
+            (Ok(Expected::Inode(node)), Ok(Reply::Inode(number))) => self.identify(node, *number),
             (Ok(expected), Ok(reply)) if expected.allows(reply) => Ok(()),
             (Err(expected), Err(error)) if expected == *error => Ok(()),
             (Ok(expected), _) => Err(format!("{result:?} instead of {}", expected.describe())),
             (Err(expected), _) => Err(format!("{result:?} instead of {expected:?}")),
         }
+    }
+
+    /// Checks that a node keeps its inode number, and that no other node ever has it.
+    fn identify(&mut self, node: NodeNumber, number: u64) -> Result<(), String> {
+        if let Some((known, _)) = self.inodes.iter().find(|(known, other)| **other == node && **known != number) {
+            return Err(format!("inode {number} instead of {known}"));
+        }
+        let is_own = *self.inodes.entry(number).or_insert(node) == node;
+        if is_own { Ok(()) } else { Err(format!("inode {number} belongs to another file")) }
     }
 
     fn apply(&mut self, door: Door, call: &Call) -> Result<Expected, Errno> {
@@ -86,14 +107,24 @@ impl Model {
             Call::RemoveDirectory(path) | Call::Unlink(path) => self.remove(door, path)?,
             Call::Rename(from, to) => {
                 let (node, directory) = (self.find(door, from)?, self.find(door, split(to).0)?);
-                if self.find(door, to).is_ok() {
-                    self.remove(door, to)?;
-                }
                 let old = self.find(door, split(from).0)?;
+                match self.find(door, to) {
+                    Ok(replaced) if replaced == node => return Ok(Expected::Exactly(Reply::Done)),
+                    Ok(_) => self.remove(door, to)?,
+                    Err(_) => {}
+                }
                 self.nodes[old].entries.remove(split(from).1);
                 self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
-                self.below(node, String::new()).into_iter().for_each(|(_, moved)| self.loosen(door, moved));
             }
+            Call::Link(from, to) => {
+                let (node, directory) = (self.find(door, from)?, self.find(door, split(to).0)?);
+                if self.find(door, to).is_ok() {
+                    return Err(Errno::EXIST);
+                }
+                self.nodes[directory].entries.insert(split(to).1.to_owned(), node);
+                self.nodes[node].stored.get_or_insert(0);
+            }
+            Call::Identify(path) => return self.find(door, path).map(Expected::Inode),
             Call::ChangeDirectory(path) => drop(self.working_directories.insert(door, self.find(door, path)?)),
             Call::List(path) => {
                 let entries = &self.nodes[self.find(door, path)?].entries;
@@ -250,10 +281,12 @@ impl Model {
     }
 
     /// Returns the files whose paths and contents are known, whether or not `call` takes effect.
-    pub fn untouched_by(&self, call: &Call) -> Vec<(String, Bytes)> {
-        let is_changed = |path: &str| call.changed_paths().iter().any(|changed| path.starts_with(changed));
+    pub fn untouched_by(&self, door: Door, call: &Call) -> Vec<(String, Bytes)> {
+        let named = call.changed_paths().into_iter().filter_map(|path| self.find(door, path).ok());
+        let changed: BTreeSet<_> =
+            named.flat_map(|node| self.below(node, String::new())).map(|(_, node)| node).collect();
         let nodes = self.below(ROOT, String::new()).into_iter();
-        let known = nodes.filter(|(path, node)| !is_changed(path) && self.nodes[*node].writer.is_none());
+        let known = nodes.filter(|(_, node)| !changed.contains(node) && self.nodes[*node].writer.is_none());
         known.filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone()))).collect()
     }
 
@@ -289,14 +322,33 @@ impl Model {
         Some((handle.access, self.nodes[handle.node].contents.last()?.len() as u64))
     }
 
-    pub fn exists(&self, path: &str) -> bool {
-        self.find(Door::Client, path).is_ok()
+    pub fn exists(&self, door: Door, path: &str) -> bool {
+        self.find(door, path).is_ok()
     }
 
-    /// Returns the doors that write files at or below a path.
-    pub fn writers(&self, path: &str) -> BTreeSet<Door> {
-        let below = self.find(Door::Client, path).map(|node| self.below(node, String::new())).unwrap_or_default();
-        below.into_iter().filter_map(|(_, node)| self.nodes[node].writer).collect()
+    /// Returns true if a program has this file open for writing.
+    pub fn is_written(&self, door: Door, path: &str) -> bool {
+        self.find(door, path).is_ok_and(|node| self.nodes[node].writer.is_some())
+    }
+
+    /// Returns true if this is a new file of another door, which need not have stored it yet.
+    pub fn is_unstored(&self, door: Door, path: &str) -> bool {
+        self.find(door, path).is_ok_and(|node| self.may_be_missing(door, node))
+    }
+
+    /// Returns true if this directory may look empty to the door, and a program still uses it.
+    pub fn is_empty_and_used(&self, door: Door, path: &str) -> bool {
+        self.find(door, path).is_ok_and(|node| {
+            let entries = &self.nodes[node].entries;
+            let is_used = !entries.is_empty() || self.working_directories.values().any(|used| *used == node);
+            is_used && entries.values().all(|entry| self.may_be_missing(door, *entry))
+        })
+    }
+
+    /// Returns true if both paths exist, and `inner` is at or below `outer`.
+    pub fn contains(&self, door: Door, outer: &str, inner: &str) -> bool {
+        let (Ok(outer), Ok(inner)) = (self.find(door, outer), self.find(door, inner)) else { return false };
+        self.below(outer, String::new()).iter().any(|(_, node)| *node == inner)
     }
 }
 
@@ -331,6 +383,7 @@ impl Expected {
     fn describe(&self) -> String {
         match self {
             Expected::Exactly(reply) => format!("{reply:?}"),
+            Expected::Inode(_) => "an inode number".to_owned(),
             Expected::Names { allowed, .. } => format!("{allowed:?}"),
             Expected::Range { contents, range, .. } => {
                 let parts = contents.iter().map(|content| Reply::Bytes(content.slice(clamp(range, content))));

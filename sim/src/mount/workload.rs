@@ -1,7 +1,7 @@
 //! Random calls on the shared tree. There are few names, so that the doors meet often.
 //!
-//! A mount addresses files by their paths. So the calls keep out of two situations in which it is known to fail, and which
-//! stories show: no working directory is moved, and no door changes the path of a file that another one is writing.
+//! The calls avoid what has more than one right result: two writers of one file, a change of a name that another mount has not
+//! stored yet, and the removal of a directory that a program uses.
 
 use super::SharedTree;
 use super::call::{Access, Call, Descriptor, Door, split};
@@ -37,9 +37,10 @@ impl SharedTree<'_> {
             let door = *pick(&Door::ALL, random);
             let call = match door {
                 Door::MountA | Door::MountB if random.chance(600_000) => self.draw_file_call(door, random),
-                _ => self.draw_path_call(random),
+                _ => self.draw_path_call(door, random),
             };
-            let is_race = random.chance(300_000) && self.is_possible(Door::Client, &call);
+            let is_absolute = call.changed_paths().iter().all(|path| path.starts_with('/'));
+            let is_race = random.chance(300_000) && is_absolute && self.is_possible(Door::Client, &call);
             match &call {
                 Call::AppendFile(path, _) if is_race => return self.race_appends(path, random.within(8..=5_000)).await,
                 Call::MakeDirectory(path) if is_race => return self.race_directories(path).await,
@@ -49,17 +50,20 @@ impl SharedTree<'_> {
         }
     }
 
-    fn draw_path_call(&mut self, random: &mut Random) -> Call {
-        let (file, directory) = (self.draw_path("f", random), self.draw_path("d", random));
+    fn draw_path_call(&mut self, door: Door, random: &mut Random) -> Call {
+        let (file, directory) = (self.draw_path(door, "f", random), self.draw_path(door, "d", random));
         match random.within(0..=99) {
             0..=7 => Call::MakeDirectory(directory),
             8..=10 => Call::RemoveDirectory(directory),
-            11..=14 => Call::Rename(directory, self.draw_path("d", random)),
-            15..=29 => Call::List(split(&file).0.to_owned()),
+            11..=14 => Call::Rename(directory, self.draw_path(door, "d", random)),
+            15..=17 if door != Door::Client => Call::ChangeDirectory(directory),
+            15..=25 => Call::List(split(&file).0.to_owned()),
+            26..=29 => Call::Identify(file),
             30..=35 => Call::Unlink(file),
-            36..=45 => Call::Rename(file, self.draw_path("f", random)),
+            36..=45 => Call::Rename(file, self.draw_path(door, "f", random)),
             46..=59 => Call::WriteFile(file, self.new_content(draw_length(random))),
             60..=71 => Call::AppendFile(file, self.new_content(random.within(1..=10_000))),
+            72..=77 => Call::Link(file, self.draw_path(door, "f", random)),
             _ => Call::ReadFile(file),
         }
     }
@@ -70,7 +74,7 @@ impl SharedTree<'_> {
             return match random.within(0..=99) {
                 0..=1 => Call::Kill,
                 2..=7 => Call::DropCaches,
-                _ => Call::Open(descriptor, self.draw_path("f", random), *pick(&ACCESSES, random)),
+                _ => Call::Open(descriptor, self.draw_path(door, "f", random), *pick(&ACCESSES, random)),
             };
         };
         let range = draw_range(size, random);
@@ -88,11 +92,11 @@ impl SharedTree<'_> {
     }
 
     /// Returns a path whose last component begins with `kind`. Its directory mostly exists.
-    fn draw_path(&self, kind: &str, random: &mut Random) -> String {
-        let mut path = String::new();
+    fn draw_path(&self, door: Door, kind: &str, random: &mut Random) -> String {
+        let mut path = if door != Door::Client && random.chance(250_000) { "." } else { "" }.to_owned();
         while random.chance(400_000) {
             let below = format!("{path}/d{}", random.within(0..=1));
-            if self.model.exists(&below) || random.chance(50_000) {
+            if self.model.exists(door, &below) || random.chance(50_000) {
                 path = below;
             }
         }
@@ -101,16 +105,26 @@ impl SharedTree<'_> {
 
     /// Returns true if the model knows what a call must do.
     fn is_possible(&self, door: Door, call: &Call) -> bool {
-        let changed = call.changed_paths();
-        let writes = matches!(call, Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..));
-        let mut writers = changed.iter().flat_map(|path| self.model.writers(path));
+        let (model, changed) = (&self.model, call.changed_paths());
         let is_for_client = match call {
-            Call::List(path) => self.model.exists(path),
-            _ => changed.iter().all(|path| self.model.exists(split(path).0)),
+            Call::List(path) => model.exists(door, path),
+            _ => changed.iter().all(|path| model.exists(door, split(path).0)),
         };
-        // The kernel refuses these itself.
-        let is_nested = matches!(call, Call::Rename(from, to) if from.starts_with(to) || to.starts_with(from));
-        writers.all(|writer| writer == door && !writes) && (door != Door::Client || is_for_client) && !is_nested
+        let is_avoided = match call {
+            Call::WriteFile(..) if door == Door::Client => false,
+            Call::Open(..) | Call::WriteFile(..) | Call::AppendFile(..) => {
+                changed.iter().any(|path| model.is_written(door, path))
+            }
+            Call::RemoveDirectory(path) => model.is_empty_and_used(door, path),
+            Call::Rename(from, to) if call.moves_directory() => {
+                // The kernel refuses these itself.
+                let is_nested = model.contains(door, from, split(to).0) || model.contains(door, to, from);
+                is_nested || model.is_empty_and_used(door, to)
+            }
+            _ => false,
+        };
+        let is_stored = changed.iter().all(|path| !model.is_unstored(door, path));
+        is_stored && !is_avoided && (door != Door::Client || is_for_client)
     }
 }
 

@@ -9,16 +9,17 @@ use crate::cluster::{Cluster, ClusterShape, Member, Shutdown, User};
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
+use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, OperationId, RequestId, UploadNonce};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
-use dfs_core::time::WallTime;
+use dfs_core::time::FileTime;
 use dfs_core::token::CopyProof;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkReport, CommitFile, CreateFile, FileInfo, FileTarget, GroupPlacement, GroupReport, Replace,
-    StatFile,
+    AllocateGroup, ChunkReport, Commit, CommitTarget, Committed, CreateBlob, Expect, FileAttributes, FilePath,
+    FileTarget, FinishedUpload, GroupPlacement, GroupReport, RequestKey, ShowTime, StatFile, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::exchange::CallError;
 
@@ -41,19 +42,19 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
             (u64::from(status.storage_alive) == STORAGE_NODES).then_some(())
         })
         .await?;
-    let client = FalseClient { user, metadata: &cluster.metadata[0] };
-    let (file, placed) = client.open().await?;
+    let client = FalseClient { user, metadata: &cluster.metadata[0], path: FileName::new("a")?.into() };
+    let (blob, placed) = client.open().await?;
     let nodes: Vec<NodeId> = placed.nodes.iter().map(|node| node.node).collect();
     let outside = (1..=STORAGE_NODES).map(NodeId).find(|node| !nodes.contains(node)).ok_or("every node is placed")?;
-    client.refused("copies that their nodes have not confirmed", file, Epoch::FIRST, &nodes).await?;
-    client.refused("one holder", file, Epoch::FIRST, &nodes[..1]).await?;
-    client.refused("one holder twice", file, Epoch::FIRST, &[nodes[0], nodes[0]]).await?;
-    client.refused("a node outside the placement", file, Epoch::FIRST, &[nodes[0], outside]).await?;
-    client.refused("a future epoch", file, Epoch(2), &nodes).await?;
-    let again = client.place_again(file).await?;
+    client.refused("copies that their nodes have not confirmed", blob, Epoch::FIRST, &nodes).await?;
+    client.refused("one holder", blob, Epoch::FIRST, &nodes[..1]).await?;
+    client.refused("one holder twice", blob, Epoch::FIRST, &[nodes[0], nodes[0]]).await?;
+    client.refused("a node outside the placement", blob, Epoch::FIRST, &[nodes[0], outside]).await?;
+    client.refused("a future epoch", blob, Epoch(2), &nodes).await?;
+    let again = client.place_again(blob).await?;
     // These nodes were chosen both times, so only the epoch is wrong.
     let both: Vec<NodeId> = again.nodes.iter().map(|node| node.node).filter(|node| nodes.contains(node)).collect();
-    client.refused("an old epoch", file, Epoch::FIRST, &both).await?;
+    client.refused("an old epoch", blob, Epoch::FIRST, &both).await?;
     cluster.shut_down(users, before, Shutdown::PowerCut).await
 }
 
@@ -61,47 +62,50 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
 struct FalseClient<'l> {
     user: &'l User,
     metadata: &'l Member,
+    path: FilePath,
 }
 
 impl FalseClient<'_> {
-    async fn open(&self) -> Result<(FileId, GroupPlacement), AnyError> {
-        let create = CreateFile {
+    async fn open(&self) -> Result<(BlobNumber, GroupPlacement), AnyError> {
+        let create = CreateBlob {
             nonce: NONCE,
-            name: FileName::new("a")?,
+            target: UploadTarget::Create(self.path.clone()),
             chunk_size: ChunkSize::default(),
             replication: None,
             size_hint: Some(LENGTH.into()),
-            attributes: WallTime(0).into(),
-            replace: Replace::Never,
+            source_time: None,
         };
         let created = self.user.call(self.metadata, &create).await?;
-        Ok((created.file, created.first_group.ok_or("the upload has no placement")?))
+        Ok((created.blob, created.first_group.ok_or("the upload has no placement")?))
     }
 
-    async fn place_again(&self, file: FileId) -> Result<GroupPlacement, AnyError> {
+    async fn place_again(&self, blob: BlobNumber) -> Result<GroupPlacement, AnyError> {
         let (group, epoch) = (GroupIndex(0), Epoch(2));
-        let allocate = AllocateGroup { file, nonce: NONCE, group, epoch, excluded: Vec::new(), reports: Vec::new() };
+        let allocate = AllocateGroup { blob, nonce: NONCE, group, epoch, excluded: Vec::new(), reports: Vec::new() };
         Ok(self.user.call(self.metadata, &allocate).await?)
     }
 
-    async fn commit(&self, file: FileId, epoch: Epoch, holders: &[NodeId]) -> Result<FileInfo, CallError> {
+    async fn commit(&self, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Result<Committed, CallError> {
         let checksum = Digest::of(b"nothing is stored anywhere");
         let (holders, proofs) = (holders.to_vec(), vec![CopyProof::default(); holders.len()]);
         let chunk = ChunkReport { index: ChunkIndex(0), length: LENGTH, checksum, holders, proofs };
         let reports = vec![GroupReport { group: GroupIndex(0), epoch, chunks: vec![chunk] }];
-        self.user
-            .call(self.metadata, &CommitFile { edit: None, file, nonce: NONCE, size: LENGTH.into(), reports })
-            .await
+        let (size, time) = (LENGTH.into(), FileTime(0));
+        let upload = Some(UploadedBytes::Open(FinishedUpload { blob, nonce: NONCE, size, reports }));
+        let target = CommitTarget::Path(self.path.clone(), FileAttributes::from(time).into());
+        let first_tried = self.user.call(self.metadata, &ShowTime {}).await?;
+        let key = RequestKey { id: RequestId(1), first_tried, time, operation: OperationId(1) };
+        self.user.call(self.metadata, &key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) })).await
     }
 
     /// Reports copies on the nodes `holders`. Requires that the report is refused and changes nothing.
-    async fn refused(&self, what: &str, file: FileId, epoch: Epoch, holders: &[NodeId]) -> Verdict {
+    async fn refused(&self, what: &str, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Verdict {
         let wrong = |detail: String| Err(Failure::correctness(REPORTS_ARE_CHECKED, detail).into());
-        match self.commit(file, epoch, holders).await {
+        match self.commit(blob, epoch, holders).await {
             Err(CallError::Refused(Refusal::BadReport | Refusal::StaleEpoch { .. })) => {}
             other => return wrong(format!("the reply to a report of {what} was {other:?}")),
         }
-        match self.user.call(self.metadata, &StatFile { target: FileTarget::Id(file) }).await {
+        match self.user.call(self.metadata, &StatFile { target: FileTarget::Path(self.path.clone()) }).await {
             Err(CallError::Refused(Refusal::NotFound)) => Ok(()),
             other => wrong(format!("after a report of {what} the file is {other:?}")),
         }

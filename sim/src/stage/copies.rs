@@ -6,10 +6,10 @@ use crate::checked_user::UploadMode;
 use crate::history::Outcome;
 use crate::verdict::AnyError;
 use dfs_client::{CopyCounts, FileInfo, Verification, VerificationReport};
-use dfs_core::id::{Epoch, FileId, GroupIndex, NodeId};
+use dfs_core::id::{BlobNumber, Epoch, GroupIndex, NodeId};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{FileTarget, GroupLocations};
+use dfs_core::wire::metadata::GroupLocations;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,31 +45,30 @@ impl ChunkCopies {
 }
 
 impl Stage<'_> {
-    /// Returns the id of a file and the copies of each of its chunks.
-    pub(super) async fn locate(&self, name: &str) -> Result<(FileId, Vec<ChunkCopies>), AnyError> {
+    /// Returns the copies of each chunk of an uploaded file.
+    pub(super) async fn locate(&self, name: &str) -> Result<Vec<ChunkCopies>, AnyError> {
         let client = self.observer();
-        let info = client.tree().stat(FileTarget::Name(FileName::new(name)?)).await?;
+        let info = client.tree().stat(FileName::new(name)?).await?;
         let count = info.chunk_size.chunk_count(info.size);
         let mut chunks: Vec<ChunkCopies> = Vec::new();
         while (chunks.len() as u64) < count {
             let next = GroupIndex(u32::try_from(chunks.len())? / CHUNKS_PER_GROUP);
-            chunks.extend(
-                client
-                    .tree()
-                    .locate_page(info.file, info.file, next)
-                    .await?
-                    .groups
-                    .iter()
-                    .flat_map(ChunkCopies::of_group),
-            );
+            let page = client.tree().locate_page(info.inode, info.blob.ok_or("the file has extents")?, next).await?;
+            chunks.extend(page.groups.iter().flat_map(ChunkCopies::of_group));
         }
-        Ok((info.file, chunks))
+        Ok(chunks)
+    }
+
+    /// Returns the blob of an uploaded file that is not empty.
+    pub(super) async fn blob_of(&self, name: &str) -> Result<BlobNumber, AnyError> {
+        Ok(self.observer().tree().stat(FileName::new(name)?).await?.blob.ok_or("the file is not one blob")?)
     }
 
     /// Returns the copies of the first chunk of each file.
-    pub(super) async fn locate_first(&self, files: &[FileId]) -> Result<Vec<ChunkCopies>, AnyError> {
+    pub(super) async fn locate_first(&self, files: &[FileInfo]) -> Result<Vec<ChunkCopies>, AnyError> {
         let located = stream::iter(files).map(async |file| {
-            let page = self.observer().tree().locate_page(*file, *file, GroupIndex(0)).await?;
+            let blob = file.blob.ok_or("the file is not one blob")?;
+            let page = self.observer().tree().locate_page(file.inode, blob, GroupIndex(0)).await?;
             page.groups.iter().flat_map(ChunkCopies::of_group).next().ok_or_else(|| AnyError::from("the file is empty"))
         });
         located.buffered(CONCURRENCY).try_collect().await
@@ -78,7 +77,7 @@ impl Stage<'_> {
     /// Waits until each chunk of a file has at least this many copies.
     pub async fn expect_copies(&self, name: &str, copies: usize) {
         let enough = async || {
-            let (_, chunks) = self.locate(name).await.ok()?;
+            let chunks = self.locate(name).await.ok()?;
             chunks.iter().all(|chunk| chunk.held.len() >= copies).then_some(())
         };
         self.step(format_args!("{name} has {copies} copies of each chunk"), eventually(enough)).await;
@@ -86,7 +85,7 @@ impl Stage<'_> {
 
     /// Returns the present version of a file.
     pub async fn present_version(&self, name: &str) -> FileInfo {
-        let found = async { Ok(self.observer().tree().stat(FileTarget::Name(FileName::new(name)?)).await?) };
+        let found = async { Ok(self.observer().tree().stat(FileName::new(name)?).await?) };
         self.step(format_args!("{name} exists"), found).await
     }
 
@@ -125,7 +124,7 @@ impl Stage<'_> {
                 let is_verified = chunk.verified.is_empty() || chunk.verified == chunk.held;
                 chunk.held.len() == copies && is_verified && !nodes.iter().any(|node| chunk.held.contains(&node.id))
             };
-            eventually(async || self.locate(name).await.ok()?.1.iter().all(is_repaired).then_some(())).await
+            eventually(async || self.locate(name).await.ok()?.iter().all(is_repaired).then_some(())).await
         };
         self.step(format_args!("{name} is repaired to {copies} copies of each chunk"), repaired).await;
     }
@@ -133,7 +132,7 @@ impl Stage<'_> {
     /// Requires that no chunk of a file has more than `copies` copies.
     pub async fn expect_copies_at_most(&self, name: &str, copies: usize) {
         let few = async {
-            let (_, chunks) = self.locate(name).await?;
+            let chunks = self.locate(name).await?;
             let most = chunks.iter().map(|chunk| chunk.held.len()).max().unwrap_or(0);
             require(most <= copies, || format!("a chunk has {most} copies"))
         };
@@ -178,6 +177,6 @@ impl Stage<'_> {
 
     /// True if all chunks of a file are on the nodes that were first chosen.
     async fn is_settled(&self, name: &str) -> Result<bool, AnyError> {
-        Ok(self.locate(name).await?.1.iter().all(|chunk| chunk.epoch == Epoch::FIRST))
+        Ok(self.locate(name).await?.iter().all(|chunk| chunk.epoch == Epoch::FIRST))
     }
 }

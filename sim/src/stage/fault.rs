@@ -139,9 +139,9 @@ impl Stage<'_> {
     /// Flips a bit in the copies of a chunk on these nodes.
     pub async fn flip_bit(&self, name: &str, chunk: u32, nodes: Nodes) {
         let flipped = async {
-            let (file, _) = self.locate(name).await?;
+            let blob = self.blob_of(name).await?;
             for node in self.find(nodes).await? {
-                self.cluster().flip_bit(node, file, ChunkIndex(chunk))?;
+                self.cluster().flip_bit(node, blob, ChunkIndex(chunk))?;
             }
             Ok(())
         };
@@ -151,9 +151,9 @@ impl Stage<'_> {
     /// Makes a part of the copies of a chunk on these nodes unreadable.
     pub async fn break_sector(&self, name: &str, chunk: u32, nodes: Nodes) {
         let broken = async {
-            let (file, _) = self.locate(name).await?;
+            let blob = self.blob_of(name).await?;
             for node in self.find(nodes).await? {
-                self.cluster().break_sector(node, file, ChunkIndex(chunk))?;
+                self.cluster().break_sector(node, blob, ChunkIndex(chunk))?;
             }
             Ok(())
         };

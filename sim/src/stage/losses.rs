@@ -38,9 +38,8 @@ impl Stage<'_> {
     /// Requires that `why` names a bad last copy as the state of a chunk.
     pub async fn expect_bad_copy(&self, name: &str, chunk: u32) {
         let is_explained = async {
-            let (content, index) = (self.locate(name).await?.0, ChunkIndex(chunk));
-            let why =
-                self.observer().admin().explain(vec![ExplainChunks { content, first: index, last: index }]).await?;
+            let (blob, index) = (self.blob_of(name).await?, ChunkIndex(chunk));
+            let why = self.observer().admin().explain(vec![ExplainChunks { blob, first: index, last: index }]).await?;
             let is_bad = why.as_ref().is_some_and(|why| {
                 (why.live, why.waits, why.nodes[0].0) == (0, Some(WaitReason::LastCopyBad), NodeVerdict::Bad)
             });

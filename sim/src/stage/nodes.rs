@@ -62,12 +62,12 @@ impl Stage<'_> {
                 all
             }
             Nodes::Holder(name, chunk, place) => {
-                let (_, chunks) = self.locate(name).await?;
+                let chunks = self.locate(name).await?;
                 let holder = chunks.get(chunk).and_then(|chunk| chunk.held.get(place));
                 holder.map(|id| NodeName::storage(*id)).into_iter().collect()
             }
             Nodes::NonHolder(name) => {
-                let (_, chunks) = self.locate(name).await?;
+                let chunks = self.locate(name).await?;
                 all.retain(|node| {
                     node.role == Role::Storage && !chunks.iter().any(|chunk| chunk.held.contains(&node.id))
                 });

@@ -134,6 +134,15 @@ impl<'s> Stage<'s> {
         self.operation("delete", name, async |user, name| user.delete(&name).await)
     }
 
+    /// Ends the grace period of a deleted file.
+    pub async fn purge(&self, name: &str) {
+        let purged = async {
+            let purged = self.observer().tree().purge(name, true).await?;
+            require(purged.files == 1, || format!("{purged:?}"))
+        };
+        self.step(format_args!("purge {name}"), purged).await;
+    }
+
     /// Deletes a file with a request that can delete many listed files.
     pub fn delete_listed(&self, name: &str) -> UserOperation<'s> {
         self.operation("delete listed", name, async |user, name| user.delete_listed(&name).await)
@@ -184,7 +193,7 @@ impl<'s> Stage<'s> {
         })
     }
 
-    /// Uploads and deletes an empty file `count` times. Each time adds three entries to the metadata log.
+    /// Uploads and deletes an empty file `count` times. Each time adds two entries to the metadata log.
     pub fn churn(&self, prefix: &str, count: u64) -> UserOperation<'s> {
         self.operation("churn", prefix, async move |user, prefix| {
             let churn = async |number: usize| {
@@ -197,6 +206,17 @@ impl<'s> Stage<'s> {
                 Ok::<_, AnyError>(())
             };
             future::try_join_all((0..CONCURRENCY).map(churn)).await?;
+            Ok(done())
+        })
+    }
+
+    /// Does `count` random operations on logs, documents and copies. `own` is the file that is copied.
+    pub fn compose(&self, own: &str, count: u64) -> UserOperation<'s> {
+        let mut random = self.cluster().fork_random();
+        self.operation("append, edit, and copy", own, async move |user, own| {
+            for _ in 0..count {
+                user.compose(Some(&own), &mut random).await?;
+            }
             Ok(done())
         })
     }

@@ -2,7 +2,7 @@
 
 use super::{Nodes, Stage, eventually, require};
 use crate::operator;
-use dfs_client::{FileName, FileTarget, Replace};
+use dfs_client::{FileName, Replace};
 use dfs_core::id::NodeName;
 use dfs_core::meta::CopyChange;
 use dfs_core::wire::metadata::{NodeMode, ReceiptFilter};
@@ -34,7 +34,7 @@ impl Stage<'_> {
     /// Copies a file. The oracle does not know the copy.
     pub async fn copy(&self, from: &str, to: &str) {
         let copied = async {
-            let from = FileTarget::Name(FileName::new(from)?);
+            let from = FileName::new(from)?;
             Ok(self.observer().tree().copy(from, FileName::new(to)?, Replace::Any).await?)
         };
         self.step(format_args!("copy {from} to {to}"), copied).await;

@@ -4,8 +4,8 @@ use super::copies::ChunkCopies;
 use super::metadata::SUMMARY_INTERVAL;
 use super::{Stage, eventually, require};
 use crate::verdict::AnyError;
-use dfs_core::id::{FileId, NodeId, Role};
-use dfs_core::wire::metadata::Health;
+use dfs_core::id::{NodeId, Role};
+use dfs_core::wire::metadata::{FileInfo, Health};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -52,7 +52,7 @@ impl Stage<'_> {
 
     /// Returns the number of chunks of a file that have too few copies. Copies on the nodes `dead` do not count.
     async fn chunks_below(&self, name: &str, dead: &[NodeId]) -> Result<usize, AnyError> {
-        let (_, chunks) = self.locate(name).await?;
+        let chunks = self.locate(name).await?;
         Ok(chunks.iter().filter(|chunk| chunk.count_without(dead) < REPLICATION).count())
     }
 
@@ -71,9 +71,9 @@ impl Stage<'_> {
             let mut files = Vec::new();
             let mut listing = self.observer().tree().list(prefix);
             while let Some(info) = listing.next().await? {
-                files.push(info.file);
+                files.push(info);
             }
-            let holders = async |files: &[FileId]| -> Result<Vec<Vec<NodeId>>, AnyError> {
+            let holders = async |files: &[FileInfo]| -> Result<Vec<Vec<NodeId>>, AnyError> {
                 let running =
                     |chunk: ChunkCopies| chunk.held.into_iter().filter(|node| !stopped.contains(node)).collect();
                 Ok(self.locate_first(files).await?.into_iter().map(running).collect())

@@ -38,7 +38,7 @@ async fn damaged_stores(stage: &Stage<'_>) {
     stage.recover(AllMetadata).await;
     stage.read_back("a").await;
     // The next restart needs a snapshot and the log after it.
-    stage.churn("churn", 80).await;
+    stage.churn("churn", 120).await;
     stage.upload("b", kib(300)).await;
     stage.inject(DamagedStores, AllMetadata).await;
     stage.recover(AllMetadata).await;
@@ -173,7 +173,7 @@ async fn failed_sync_forgotten(stage: &Stage<'_>) {
 }
 
 async fn log_behind_the_state(stage: &Stage<'_>) {
-    stage.churn("churn", 10).await;
+    stage.churn("churn", 16).await;
     // The node must apply its last log entry before the fsync of that entry fails. That happens only in some rounds.
     for _ in 0..8 {
         let follower = stage.inject(SlowDisk, Follower).await;

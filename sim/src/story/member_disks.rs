@@ -73,7 +73,7 @@ async fn slow_disks(stage: &Stage<'_>) {
 }
 
 async fn rotten_backups(stage: &Stage<'_>) {
-    stage.churn("churn", 50).await;
+    stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
     stage.change_settings(&[(BackupIntervalMs, 2_000)]).await;
     stage.wait(seconds(10)).await;
@@ -81,7 +81,7 @@ async fn rotten_backups(stage: &Stage<'_>) {
 }
 
 async fn rotten_joins(stage: &Stage<'_>) {
-    stage.churn("churn", 50).await;
+    stage.churn("churn", 72).await;
     stage.inject(RottenSnapshot, AllMetadata).await;
     let replaced = stage.inject(EmptyDisk, Follower).await;
     stage.recover(replaced).await;

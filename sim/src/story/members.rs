@@ -28,7 +28,7 @@ pub(super) fn all() -> Vec<Story> {
 
 async fn disks_replaced(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
-    let churn = stage.churn("churn", 120).spawn();
+    let churn = stage.churn("churn", 184).spawn();
     for node in [2, 3, 1] {
         stage.inject(EmptyDisk, Metadata(node)).await;
         stage.recover(Metadata(node)).await;

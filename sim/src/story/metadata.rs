@@ -55,7 +55,7 @@ async fn files(stage: &Stage<'_>) {
 async fn state_directory(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let follower = stage.inject(Crash, Follower).await;
-    stage.churn("churn", 160).await;
+    stage.churn("churn", 240).await;
     stage.expect_log_cut(follower).await;
     stage.recover(follower).await;
     stage.until_whole().await;
@@ -164,7 +164,7 @@ async fn metadata_killed(stage: &Stage<'_>) {
 async fn follower_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let follower = stage.inject(PowerCut, Follower).await;
-    stage.churn("churn", 80).await;
+    stage.churn("churn", 120).await;
     stage.upload_many("many", 30, 100).await;
     stage.recover(follower).await;
     stage.until_whole().await;
@@ -176,7 +176,7 @@ async fn follower_behind(stage: &Stage<'_>) {
 async fn follower_far_behind(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let follower = stage.inject(PowerCut, Follower).await;
-    stage.churn("churn", 160).await;
+    stage.churn("churn", 240).await;
     stage.upload_many("many", 30, 100).await;
     stage.expect_log_cut(follower).await;
     stage.recover(follower).await;
@@ -189,9 +189,9 @@ async fn follower_far_behind(stage: &Stage<'_>) {
 /// Minimum number of log entries between two snapshots, in stories with frequent snapshots.
 const OFTEN: u64 = 150;
 
-/// Maximum length of the log in `snapshots_under_load`, which writes about 8,000 entries. A snapshot is due when the log
-/// is as large as the state, and each entry adds fewer bytes to the state than to the log.
-const LOG_MAX: usize = 4_000;
+/// Maximum length of the log in `snapshots_under_load`, which writes about 4,000 entries. A snapshot is due when the log
+/// is as large as the last snapshot. Kept replies and the trash make each snapshot almost three times as large as the one before.
+const LOG_MAX: usize = 3_000;
 
 async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
@@ -199,13 +199,13 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.expect_logs_within(LOG_MAX).await;
     // `count` is enough for the next snapshot, and `bytes` is how much of it the follower has received when the leader
     // dies.
-    for (name, count, bytes) in [("e", 400, kib(8)), ("f", 700, kib(14)), ("g", 1200, kib(20))] {
+    for (name, count, bytes) in [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))] {
         let follower = stage.inject(PowerCut, Follower).await;
         stage.churn(name, count).await;
         stage.expect_log_cut(follower).await;
         stage.expect_logs_within(LOG_MAX).await;
         stage.inject(SlowLink, follower).await;
-        let churn = stage.churn(name, 80).spawn();
+        let churn = stage.churn(name, 120).spawn();
         stage.recover(follower).await;
         stage.until_received(follower, bytes).await;
         let former = stage.inject(PowerCut, Leader).await;

@@ -2,9 +2,12 @@
 
 use super::{Stage, Story, story};
 use crate::fault::FaultKind::Crash;
-use crate::mount::Call::{ChangeDirectory, Close, List, MakeDirectory, Open, Rename, Unlink, Write, WriteFile};
-use crate::mount::Door::{MountA, MountB};
-use crate::mount::{Access, TREE_ACTS_LIKE_A_FILE_SYSTEM};
+use crate::mount::Access;
+use crate::mount::Call::{
+    AppendFile, ChangeDirectory, Close, Identify, Link, List, MakeDirectory, Open, Read, ReadFile, Rename, Unlink,
+    Write, WriteFile,
+};
+use crate::mount::Door::{Client, MountA, MountB};
 use crate::stage::Nodes::{Leader, Storage};
 
 pub(super) fn all() -> Vec<Story> {
@@ -14,11 +17,14 @@ pub(super) fn all() -> Vec<Story> {
         story("mounts-outlive-nodes", 3, 4, outlive_nodes)
             .shows("Programs in mounts do not notice the death of the leader or of a storage node."),
         story("directory-swapped", 1, 3, directory_swapped)
-            .shows("Known to fail: a program stays in its working directory when another machine renames it.")
-            .known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
+            .shows("A program stays in its working directory when another machine renames it."),
         story("open-log-replaced", 1, 3, log_replaced)
-            .shows("Known to fail: an append goes to the file that was opened, whatever has its name by then.")
-            .known_to_break(TREE_ACTS_LIKE_A_FILE_SYSTEM),
+            .shows("An append goes to the file that was opened, whatever has its name by then."),
+        story("listed-file-replaced", 1, 3, listed_file_replaced).shows(
+            "An open finds the file that has a name, although the kernel has cached a listing with other names.",
+        ),
+        story("hard-links", 1, 3, hard_links)
+            .shows("All names of a file show the same inode and the same bytes, until an upload replaces one of them."),
     ]
 }
 
@@ -38,7 +44,7 @@ async fn outlive_nodes(stage: &Stage<'_>) {
     stage.unmount(tree).await;
 }
 
-/// A release is swapped from another machine, and `rm -rf ./*` in the old one deletes the files of the new one.
+/// A release is swapped from another machine, and then `rm -rf ./*` runs in the old one.
 async fn directory_swapped(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     let prepare = [
@@ -57,10 +63,36 @@ async fn directory_swapped(stage: &Stage<'_>) {
 
 async fn log_replaced(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    let prepare = [WriteFile("/log".into(), "first".into()), Open(1, "/log".into(), Access::APPEND)];
+    let prepare = [
+        WriteFile("/log".into(), "first".into()),
+        Open(1, "/log".into(), Access::APPEND),
+        Open(2, "/log".into(), Access::READ),
+    ];
     stage.call(&mut tree, MountA, prepare).await;
     let replace = [WriteFile("/secret".into(), "secret".into()), Rename("/secret".into(), "/log".into())];
     stage.call(&mut tree, MountB, replace).await;
-    stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), Close(1)]).await;
+    stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), Close(1), Read(2, 0..100)]).await;
+    stage.unmount(tree).await;
+}
+
+async fn listed_file_replaced(stage: &Stage<'_>) {
+    let mut tree = stage.mount().await;
+    stage.call(&mut tree, Client, ["/old", "/new"].map(|path| WriteFile(path.into(), path.into()))).await;
+    stage.call(&mut tree, MountA, [List("/".into())]).await;
+    stage.call(&mut tree, MountB, [Rename("/new".into(), "/old".into())]).await;
+    stage.call(&mut tree, MountA, [ReadFile("/old".into()), ReadFile("/new".into())]).await;
+    stage.unmount(tree).await;
+}
+
+async fn hard_links(stage: &Stage<'_>) {
+    let mut tree = stage.mount().await;
+    let link = |to: &str| Link("/first".into(), to.into());
+    // The file gets its number and its second name before it is closed.
+    let create = [Open(1, "/first".into(), Access::REWRITE), Identify("/first".into()), link("/second")];
+    stage.call(&mut tree, MountA, create).await;
+    stage.call(&mut tree, MountB, [link("/third"), link("/second"), Rename("/second".into(), "/third".into())]).await;
+    stage.call(&mut tree, Client, [link("/fourth"), WriteFile("/first".into(), "another file".into())]).await;
+    stage.call(&mut tree, MountA, [Write(1, 0, "written".into()), Close(1)]).await;
+    stage.call(&mut tree, MountB, [Unlink("/second".into()), AppendFile("/third".into(), "appended".into())]).await;
     stage.unmount(tree).await;
 }

@@ -1,4 +1,4 @@
-//! Stories about listings, taken names, deletions, overwrites and moves.
+//! Stories about listings, taken names, deletions, overwrites, edits and moves.
 
 use super::{Stage, Story, kib, milliseconds, seconds, story};
 use crate::fault::FaultKind::{Crash, PowerCut, SlowLink};
@@ -22,6 +22,9 @@ pub(super) fn all() -> Vec<Story> {
             .shows("An overwrite that must replace a certain version fails if there is another one (6)."),
         story("overwritten-in-trouble", 3, 4, overwritten_in_trouble)
             .shows("An overwrite takes effect once or not at all, even while nodes fail (6, 20)."),
+        story("edited", 3, 3, edited).shows(
+            "Appends, edits, merges, copies and links take effect once, and earlier revisions keep their bytes.",
+        ),
         story("moved", 3, 3, moved)
             .shows("A move renames a file, or a directory with all files below it, at once (11)."),
         story("move-replies-lost", 3, 3, move_replies_lost)
@@ -154,6 +157,18 @@ async fn overwritten_in_trouble(stage: &Stage<'_>) {
     stage.expect_listed("", &["a", "b", "c"]).await;
 }
 
+async fn edited(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.compose("a", 150).await;
+    let composing = [stage.compose("a", 80).spawn(), stage.by_user(2).compose("a", 80).spawn()];
+    stage.wait(milliseconds(500)).await;
+    stage.inject(PowerCut, Leader).await;
+    for operations in composing {
+        operations.await;
+    }
+    stage.recover_all().await;
+}
+
 async fn moved(stage: &Stage<'_>) {
     stage.upload("d/1", kib(100)).await;
     stage.upload("d/e/2", 0).await;
@@ -169,7 +184,7 @@ async fn moved(stage: &Stage<'_>) {
     read.await;
     stage.rename("none", "n").refused("not found").await;
     stage.rename("y/z", "p/q/1").refused("exists").await;
-    stage.rename("p/q", "p/q/r/s").refused("conflicts with a file or directory").await;
+    stage.rename("p/q", "p/q/r/s").refused("cannot be moved into itself").await;
     stage.upload("d", kib(5)).await;
     stage.rename("p/q/e", "e").await;
     stage.expect_listed("", &["d", "e/2", "e/f/3", "p/q/1", "y/z"]).await;

@@ -40,6 +40,8 @@ pub(super) fn all() -> Vec<Story> {
             .shows("A file that is deleted for good while it is verified has no missing copies (87)."),
         story("space-after-backup", 3, 3, space_after_backup)
             .shows("Chunks are deleted only when a backup of the metadata lists them as freed (51)."),
+        story("purged", 3, 3, purged)
+            .shows("The space of a purged file returns within five minutes, on an idle or a full cluster (51)."),
     ]
 }
 
@@ -269,4 +271,37 @@ async fn space_after_backup(stage: &Stage<'_>) {
     stage.change_settings(&[(BackupIntervalMs, MINUTE_MS)]).await;
     stage.wait(minutes(4)).await;
     stage.expect_stored(AllStorage, 0).await;
+}
+
+async fn purged(stage: &Stage<'_>) {
+    stage.change_settings(&[(BackupIntervalMs, 24 * 60 * MINUTE_MS)]).await;
+    for name in ["kept", "old", "new", "restorable"] {
+        stage.upload(name, kib(300)).await;
+        stage.expect_copies(name, 3).await;
+    }
+    stage.delete("old").await;
+    stage.delete("restorable").await;
+    // The results of these requests expire, and the leader then writes cluster time only seldom.
+    stage.wait(minutes(18)).await;
+    stage.purge("old").await;
+    stage.within(minutes(1)).expect_stored(AllStorage, 15).await;
+
+    stage.delete("new").await;
+    stage.purge("new").await;
+    stage.wait(Duration::from_secs(50)).await;
+    stage.expect_stored(AllStorage, 15).await;
+    // A new leader continues.
+    let former = stage.inject(PowerCut, Leader).await;
+    stage.wait(minutes(3)).await;
+    stage.within(minutes(1)).expect_stored(AllStorage, 10).await;
+    stage.recover(former).await;
+    stage.expect_status("the other file can be restored", |status| status.restorable_bytes == kib(300)).await;
+
+    stage.leave_room(AllStorage, mib(12)).await;
+    stage.upload("large", mib(9)).await;
+    stage.delete("large").await;
+    stage.purge("large").await;
+    stage.wait(minutes(4)).await;
+    stage.upload("next", mib(9)).within(minutes(1)).await;
+    stage.read_back("kept").await;
 }

@@ -6,7 +6,7 @@ use crate::disk::{Crash, SimDisk};
 use crate::fault::FaultKind;
 use crate::inspect::{payload_place, whole_records};
 use crate::verdict::{AnyError, Verdict};
-use dfs_core::id::{ChunkIndex, FileId};
+use dfs_core::id::{BlobNumber, ChunkIndex};
 use dfs_engine::chunk_store::DIRECTORY;
 use dfs_engine::chunk_store::inspect::{segment_path, segments};
 use std::io;
@@ -19,9 +19,9 @@ impl TestCluster {
     ///
     /// # Errors
     /// The node has no copy of the chunk.
-    pub fn flip_bit(&mut self, node: NodeName, file: FileId, index: ChunkIndex) -> Verdict {
+    pub fn flip_bit(&mut self, node: NodeName, blob: BlobNumber, index: ChunkIndex) -> Verdict {
         let flip = |disk: &SimDisk, path: &str, offset| disk.flip_bit(path, offset, FLIPPED_BIT);
-        let (path, offset) = self.damage(FaultKind::Rot, node, file, index, flip)?;
+        let (path, offset) = self.damage(FaultKind::Rot, node, blob, index, flip)?;
         self.flipped.push((node, path, offset));
         Ok(())
     }
@@ -40,8 +40,8 @@ impl TestCluster {
     ///
     /// # Errors
     /// The node has no copy of the chunk.
-    pub fn break_sector(&mut self, node: NodeName, file: FileId, index: ChunkIndex) -> Verdict {
-        self.damage(FaultKind::BadSector, node, file, index, SimDisk::break_page).map(drop)
+    pub fn break_sector(&mut self, node: NodeName, blob: BlobNumber, index: ChunkIndex) -> Verdict {
+        self.damage(FaultKind::BadSector, node, blob, index, SimDisk::break_page).map(drop)
     }
 
     /// Damages a node's copy of a chunk. `damage` receives the disk, a path, and an offset in the payload. Returns the latter two.
@@ -49,17 +49,17 @@ impl TestCluster {
         &mut self,
         kind: FaultKind,
         node: NodeName,
-        file: FileId,
+        blob: BlobNumber,
         index: ChunkIndex,
         damage: impl Fn(&SimDisk, &str, u64) -> io::Result<()>,
     ) -> Result<(String, u64), AnyError> {
         let disk = self.machine(node)?.disk().clone();
         let before = whole_records(&disk.durable())?;
         let (path, offset) =
-            payload_place(&disk, file, index)?.ok_or_else(|| format!("{node} has no copy of chunk {file}:{index}"))?;
+            payload_place(&disk, blob, index)?.ok_or_else(|| format!("{node} has no copy of chunk {blob}:{index}"))?;
         damage(&disk, &path, offset)?;
         self.tally.fault(kind.name());
-        self.trace.record(kind.name(), format_args!("{node} chunk {file}:{index} at {path} byte {offset}"));
+        self.trace.record(kind.name(), format_args!("{node} chunk {blob}:{index} at {path} byte {offset}"));
         self.losses.record(node.id, &before, &whole_records(&*disk.durable_copy().mount())?);
         Ok((path, offset))
     }

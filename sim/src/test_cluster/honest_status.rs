@@ -132,8 +132,7 @@ impl TestCluster {
         let mut lost = Vec::new();
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
-            let has_name =
-                || state.tables.files.get(&key.chunk.blob.file).is_some_and(|file| file.committed().is_some());
+            let has_name = || state.tables.has_named_user(key.chunk.blob.number);
             if known.holders.iter().all(|node| self.losses.contains(*node, &key)) && has_name() {
                 let mut is_lost = true;
                 for node in &known.holders {

@@ -100,7 +100,7 @@ fn everything_works_during_a_chaos_tour() {
         sharing::every_open_sees_what_was_closed_before,
         sharing::others_see_the_old_or_the_new_content_whole,
         sharing::two_mounts_that_append_lose_nothing,
-        sharing::writes_of_two_mounts_are_combined_unless_the_file_was_replaced,
+        sharing::writes_of_two_mounts_to_one_file_are_combined,
     ];
     let mut rounds = 0;
     while tour.try_wait().unwrap().is_none() {

@@ -16,8 +16,12 @@ pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if n
 pub fn tar_extracts_an_archive() {
     needs!("tar");
     let mount = Mounted::shared();
-    mount.run(&format!("{TREE}; tar cf archive -C $LOCAL tree; tar xf archive"));
-    mount.again(&[]).run("tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree; rm -r tree");
+    mount.run(&format!("{TREE}; tar cf archive -C $LOCAL tree; tar xf archive; tar -g index -cf $LOCAL/full tree"));
+    mount.again(&[]).run(
+        r#"tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree
+        tr 1 2 <tree/a/b/4 >$LOCAL/4; touch -r tree/a/b/4 $LOCAL/4; cp -p $LOCAL/4 tree/a/b/4
+        is tree/a/b/4 eval "tar -g index --no-check-device -cvf $LOCAL/changes tree | grep -v '/$'"; rm -r tree"#,
+    );
 }
 
 #[test]
@@ -36,11 +40,12 @@ pub fn git_keeps_a_repository() {
 pub fn a_second_rsync_transfers_nothing() {
     needs!("rsync");
     let mount = Mounted::shared();
-    let other = mount.again(&[]);
-    let other = other.root.display();
-    mount.run(&format!(
-        "{TREE}; rsync -a $LOCAL/tree .; is '' rsync -ai $LOCAL/tree .; is '' rsync -aic $LOCAL/tree {other}"
-    ));
+    let script = format!(
+        "{TREE}; ln $LOCAL/tree/a/b/{{1,hard}}
+        rsync -aH $LOCAL/tree .; is '' rsync -aHi $LOCAL/tree .; is '' rsync -aHic $LOCAL/tree $OTHER
+        rsync -aH --link-dest=$OTHER $LOCAL/tree $OTHER/next; is 4 stat -c %h next/tree/a/b/hard"
+    );
+    mount.run_with(&mount.again(&[]), &script);
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub fn attributes_are_stored() {
         assert_eq!([removexattr(&path, "user.b"), removexattr(&path, "user.b")], [Ok(()), Err(Errno::NODATA)]);
     }
     let other = mount.again(&[]);
-    other.run(&format!(r#"{owner}; for name in f d copy; do is "750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
+    other.run(&format!(r#"{owner}; for name in f d copy; do is "4750 $owner 1000.000000123" stat -c '%a %u:%g %.9Y' $name; done; echo y >f"#));
     for path in [other.path("f"), other.path("d")] {
         let (mut names, mut value) = ([0_u8; 7], [0_u8; 1]);
         assert_eq!((listxattr(&path, &mut names), getxattr(&path, "user.a", &mut value)), (Ok(7), Ok(1)));
@@ -104,8 +104,7 @@ pub fn what_is_not_supported_is_refused() {
     needs!();
     let mount = Mounted::shared();
     mount.run(
-        r#"touch f g; fails 'not permitted' ln f hard; fails 'not permitted' mknod null c 1 3; fails 'not permitted' mkfifo pipe
-        fails multibyte touch $'a\nb'; fails multibyte touch $'\xff'; fails 'too long' touch $(printf %0256d 0)
+        r#"touch f g; fails multibyte touch $'a\nb'; fails multibyte touch $'\xff'; fails 'too long' touch $(printf %0256d 0)
         fails supported fallocate -z -l 100 f; fails 'too large' truncate -s 1P f; is $'f\ng' ls"#,
     );
     assert_eq!(renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::EXCHANGE), Err(Errno::INVAL));

@@ -54,7 +54,7 @@ pub fn others_see_the_old_or_the_new_content_whole() {
     ended(writer).succeeds();
     assert!(fs::read(second.path("f")).unwrap() == new);
     let mut read = Vec::new();
-    assert!(early.read_to_end(&mut read).is_ok() && read == old);
+    assert!(early.read_to_end(&mut read).is_ok() && read == new, "an open reader has the same inode");
 }
 
 #[test]
@@ -70,20 +70,18 @@ pub fn two_mounts_that_append_lose_nothing() {
 }
 
 #[test]
-pub fn writes_of_two_mounts_are_combined_unless_the_file_was_replaced() {
+pub fn writes_of_two_mounts_to_one_file_are_combined() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
     fs::write(first.path("f"), "....").unwrap();
-    let file = File::options().write(true).open(first.path("f")).unwrap();
+    let file = File::options().read(true).write(true).open(first.path("f")).unwrap();
     second.run("printf b | dd of=f conv=notrunc status=none; printf c >>f; mv f g");
     file.write_all_at(b"a", 2).and_then(|()| file.sync_all()).unwrap();
     assert_eq!(first.stored("g"), b"b.a.c");
     second.run("printf other >h; mv h g");
-    file.write_all_at(b"a", 0).unwrap();
-    for _ in 0..2 {
-        assert_eq!(file.sync_all().unwrap_err().kind(), std::io::ErrorKind::StaleNetworkFileHandle);
-    }
+    file.write_all_at(b"a", 0).and_then(|()| file.sync_all()).unwrap();
+    assert_eq!(std::io::read_to_string(file).unwrap(), "a.a.c");
     assert_eq!(first.stored("g"), b"other");
 }
 
@@ -130,16 +128,18 @@ fn scattered_and_repeated_writes_are_merged() {
     let mut content = bytes(6 * MIB, 1);
     fs::write(mount.path("f"), &content).unwrap();
     let file = File::options().write(true).open(mount.path("f")).unwrap();
-    let version = || mount.cluster.json(&["stat", "--name", &format!("{}/f", mount.prefix)])["id"].clone();
+    let stat = || mount.cluster.json(&["stat", "--name", &format!("{}/f", mount.prefix)]);
     for offset in (0..5000).map(|number| number * 13) {
         content[offset] ^= 1;
         file.write_all_at(&content[offset..=offset], offset as u64).unwrap();
     }
     file.sync_all().unwrap();
     assert!(mount.stored("f") == content);
-    let before = version();
+    let before = stat();
     (0..5).for_each(|_| file.write_all_at(&content[1..], 1).and_then(|()| file.sync_all()).unwrap());
-    assert_ne!(version(), before, "overwritten bytes are freed with their version");
+    let after = stat();
+    assert_eq!(after["id"], before["id"]);
+    assert_ne!(after["groups"][0]["blob"], before["groups"][0]["blob"], "the overwritten blob is no longer used");
     assert!(mount.stored("f") == content);
 }
 

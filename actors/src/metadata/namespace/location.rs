@@ -10,7 +10,7 @@ use dfs_core::wire::metadata::{GroupLocations, GroupPage, LocateGroups, OpenFile
 use std::collections::BTreeSet;
 
 impl NamespaceArguments {
-    /// Returns the storage nodes with the chunks of a file, and tokens with which `client` can read them.
+    /// Returns the storage nodes with the chunks of a blob, and tokens with which `client` can read them.
     pub(super) async fn locate(&self, request: LocateGroups, client: &str) -> Result<GroupPage, Refusal> {
         let groups = self.raft.look_up(move |view| meta::locate(view, &request)).await?;
         self.with_tokens(groups, client)
@@ -20,9 +20,13 @@ impl NamespaceArguments {
     pub(super) async fn open(&self, request: OpenFile, client: &str) -> Result<OpenedFile, Refusal> {
         let read = move |view: &dyn StateReader| {
             let info = meta::stat(view, &request.target)?;
-            let is_one_group = info.extents == 0 && info.chunk_size.chunk_count(info.size) <= CHUNKS_PER_GROUP.into();
-            let first = LocateGroups { file: info.file, content: info.file, first: GroupIndex(0), limit: 1 };
-            let groups = if is_one_group { meta::locate(view, &first)? } else { Vec::new() };
+            let is_one_group = info.chunk_size.chunk_count(info.size) <= CHUNKS_PER_GROUP.into();
+            let groups = match info.blob.filter(|_| is_one_group) {
+                Some(blob) => {
+                    meta::locate(view, &LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 })?
+                }
+                None => Vec::new(),
+            };
             Ok::<_, MetadataError>((info, groups))
         };
         let (file, groups) = self.raft.look_up(read).await?;
@@ -30,7 +34,7 @@ impl NamespaceArguments {
     }
 
     fn with_tokens(&self, groups: Vec<GroupLocations>, client: &str) -> Result<GroupPage, Refusal> {
-        // All groups of a page belong to the same content.
+        // All groups of a page belong to the same blob.
         let Some(blob) = groups.first().map(|group| group.blob) else { return Ok(GroupPage::default()) };
         let holders: BTreeSet<NodeId> =
             groups.iter().flat_map(|group| &group.holders).map(|holder| holder.node).collect();

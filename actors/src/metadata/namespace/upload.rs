@@ -2,7 +2,7 @@
 
 use super::NamespaceArguments;
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::id::{FileId, NodeId};
+use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
     self, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
@@ -11,14 +11,14 @@ use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AllocateGroup, CommitFile, CreateFile, CreatedFile, FileInfo, FoundUpload, GroupPlacement, GroupReport,
-    LocateUpload, ResumeUpload, UploadGroup, UploadPage,
+    AllocateGroup, CreateBlob, CreatedBlob, FoundUpload, GroupPlacement, GroupReport, LocateUpload, ResumeUpload,
+    UploadGroup, UploadPage,
 };
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
 impl NamespaceArguments {
-    /// Chooses the storage nodes for a group of chunks. `size` is that of the file in bytes, if it is known.
+    /// Chooses the storage nodes for a group of chunks. `size` is that of the blob in bytes, if it is known.
     pub(super) async fn choose(
         &self,
         replication: u8,
@@ -70,10 +70,10 @@ impl NamespaceArguments {
 
     pub(super) async fn create(
         &self,
-        request: CreateFile,
+        request: CreateBlob,
         client: &Caller,
         deadline: Instant,
-    ) -> Result<CreatedFile, Refusal> {
+    ) -> Result<CreatedBlob, Refusal> {
         let asked = request.clone();
         let placing = self.placing(move |view| meta::creation_state(view, &asked)).await?;
         let created = match placing {
@@ -84,9 +84,9 @@ impl NamespaceArguments {
                 self.raft.write_for(client, CreateUpload { request, nodes, random: self.entropy.number() }).await?
             }
         };
-        let CreatedUpload { file, replication, first_group } = created;
+        let CreatedUpload { blob, replication, first_group } = created;
         let first_group = first_group.map(|allocation| self.placement(allocation, client)).transpose()?;
-        Ok(CreatedFile { file, replication, first_group })
+        Ok(CreatedBlob { blob, replication, first_group })
     }
 
     pub(super) async fn allocate(
@@ -101,7 +101,7 @@ impl NamespaceArguments {
         let allocation = match placing {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
-                let reports = self.check_reports(request.file, request.reports).await?;
+                let reports = self.check_reports(request.blob, request.reports).await?;
                 let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
                 self.raft.write_for(client, PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
             }
@@ -109,30 +109,23 @@ impl NamespaceArguments {
         self.placement(allocation, client)
     }
 
-    pub(super) async fn commit(&self, request: CommitFile, client: &Caller) -> Result<FileInfo, Refusal> {
-        let reports = self.check_reports(request.file, request.reports).await?;
-        let CommitFile { file, nonce, .. } = request;
-        let committed = self.raft.write_for(client, CommitFile { reports: reports.clone(), ..request }).await;
-        // A refused commit records nothing, and repair copies only recorded chunks.
-        if let (Err(Refusal::CopiesPending { .. }), Some(&GroupReport { group, epoch, .. })) =
-            (&committed, reports.first())
-        {
-            let request = AllocateGroup { file, nonce, group, epoch, excluded: Vec::new(), reports };
-            match self.raft.write_for(client, PlaceGroup { request, nodes: Vec::new() }).await {
-                // Another try may have committed the file meanwhile. The next one finds out.
-                Ok(_) | Err(Refusal::UploadGone) => {}
-                Err(refusal) => return Err(refusal),
-            }
-        }
-        committed
-    }
-
     /// Checks that the storage nodes have confirmed the copies that a client reports.
-    async fn check_reports(&self, file: FileId, reports: Vec<GroupReport>) -> Result<Vec<GroupReport>, Refusal> {
+    pub(super) async fn check_reports(
+        &self,
+        blob: BlobNumber,
+        reports: Vec<GroupReport>,
+    ) -> Result<Vec<GroupReport>, Refusal> {
         if reports.is_empty() {
             return Ok(reports);
         }
-        self.placing(move |view| meta::check_reports(view, view.storage_nodes(), file, reports.clone())).await
+        let check = move |view: &StateView| {
+            // The proofs for an unknown blob cannot be checked, and its upload could be opened before the reports are applied.
+            if blob >= meta::counters(view)?.next_blob {
+                return Err(Refusal::UploadGone.into());
+            }
+            meta::check_reports(view, view.storage_nodes(), blob, reports.clone())
+        };
+        self.placing(check).await
     }
 
     /// Finds an interrupted upload that the client can resume, and assigns it to the client. If there is none, which is

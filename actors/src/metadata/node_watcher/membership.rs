@@ -223,7 +223,7 @@ impl WatcherArguments {
         let state = self.raft.state();
         let settings = state.settings.ok_or(Refusal::Unavailable)?;
         let (cluster_time, members) = (state.cluster_time, state.members);
-        let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings));
+        let backup_age_max_ms = keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup));
         let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
         Ok(HeartbeatReply {

@@ -8,7 +8,6 @@ use dfs_client::{Client, ClientError, DownloadRequest, Removal, TransferMemory, 
 use dfs_core::name::FileName;
 use dfs_core::time::WallTime;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::FileTarget;
 use dfs_transport::world::World;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -202,7 +201,7 @@ impl Bench {
 
     async fn get(&self, name: FileName) -> Result<u64, ClientError> {
         let request = DownloadRequest { memory: Some(self.memory.clone()), ..DownloadRequest::default() };
-        let mut reader = self.client.open(FileTarget::Name(name), &request).await?;
+        let mut reader = self.client.open(name, &request).await?;
         while reader.next().await?.is_some() {}
         Ok(reader.file().size)
     }
@@ -237,7 +236,7 @@ impl Bench {
             Task::FirstByte => {
                 let request = DownloadRequest { starts_early: true, ..DownloadRequest::default() };
                 let begin = async |_| {
-                    self.client.open(FileTarget::Name(self.downloaded()?), &request).await?.next().await?;
+                    self.client.open(self.downloaded()?, &request).await?.next().await?;
                     Ok(0)
                 };
                 self.repeat(1, u64::MAX, begin).await
@@ -266,7 +265,7 @@ impl Bench {
             }
             Task::Stat => {
                 let stat = async |number: u64| {
-                    self.client.tree().stat(FileTarget::Name(self.name("empty", number % empty)?)).await?;
+                    self.client.tree().stat(self.name("empty", number % empty)?).await?;
                     Ok(0)
                 };
                 self.repeat(many, u64::MAX, stat).await
@@ -281,7 +280,7 @@ impl Bench {
             }
             Task::Delete => {
                 let delete = async |number| {
-                    self.client.tree().delete(FileTarget::Name(self.name("empty", number)?)).await?;
+                    self.client.tree().delete(self.name("empty", number)?, None).await?;
                     Ok(0)
                 };
                 self.repeat(many, self.empty_files.get(), delete).await

@@ -274,7 +274,8 @@ impl<'a> Experiments<'a> {
         let node = watch.result.node;
         for _ in 0..UPLOADS_MAX {
             let (file, content) = self.workload.upload_unique().await?;
-            let page = self.client.tree().locate_page(file.file, file.file, GroupIndex(0)).await?;
+            let Some(blob) = file.blob else { continue };
+            let page = self.client.tree().locate_page(file.inode, blob, GroupIndex(0)).await?;
             if page.groups.iter().flat_map(|group| &group.holders).all(|holder| holder.node != node.id) {
                 continue;
             }
@@ -284,7 +285,7 @@ impl<'a> Experiments<'a> {
                 self.client.verify(&file, &Verification::default()).await?;
                 sleep(POLL).await;
                 let receipts =
-                    self.client.admin().receipts(ReceiptFilter::Chunk(file.file, GroupIndex(0).chunk(0)), 8).await?;
+                    self.client.admin().receipts(ReceiptFilter::Chunk(blob, GroupIndex(0).chunk(0)), 8).await?;
                 if receipts.iter().any(|receipt| receipt.change == CopyChange::Damaged) {
                     watch.result.detected = Some(watch.began.elapsed());
                     return Ok(());

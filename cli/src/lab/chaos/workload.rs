@@ -3,9 +3,7 @@
 use super::below;
 use crate::command::failure::Failure;
 use crate::view::output::note;
-use dfs_client::{
-    Client, ClientError, ErrorKind, FileInfo, FileName, FileTarget, ReaderSource, Replace, UploadRequest, World,
-};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, ReaderSource, Replace, UploadRequest, World};
 use futures_util::future::join_all;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -149,7 +147,7 @@ impl Workload {
     }
 
     async fn delete(&self, name: &str) -> Result<(), ClientError> {
-        match self.client.tree().delete(FileTarget::Name(FileName::new(name)?)).await {
+        match self.client.tree().delete(FileName::new(name)?, None).await {
             Err(ClientError::NotFound { .. }) => self.check(name).await,
             outcome => self.changed(name, None, outcome).map(drop),
         }

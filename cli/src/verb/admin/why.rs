@@ -9,8 +9,8 @@ use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::table::{Table, count, labelled};
 use clap::Args;
-use dfs_client::{Client, FileName, FileTarget};
-use dfs_core::id::{ChunkIndex, FileId, NodeName};
+use dfs_client::{Client, FileName};
+use dfs_core::id::{BlobNumber, ChunkIndex, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
 use dfs_core::repair::{ChunkExplanation, NodeVerdict, WaitReason};
 use dfs_core::unit::ByteCount;
@@ -26,7 +26,7 @@ const NODES_MAX: usize = 32;
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state
-  dfs-cli why 17:3                a chunk, as named in errors and logs
+  dfs-cli why 17:3                a chunk as BLOB:INDEX, as in `stat`, errors and logs
   dfs-cli why storage-2";
 
 #[derive(Args, Debug)]
@@ -64,10 +64,10 @@ impl WhyArgs {
             )
             .await;
         }
-        if let Some((file, index)) = subject.split_once(':')
-            && let (Ok(file), Ok(index)) = (file.parse(), index.parse())
+        if let Some((blob, index)) = subject.split_once(':')
+            && let (Ok(blob), Ok(index)) = (blob.parse(), index.parse())
         {
-            let range = ExplainChunks { content: FileId(file), first: ChunkIndex(index), last: ChunkIndex(index) };
+            let range = ExplainChunks { blob: BlobNumber(blob), first: ChunkIndex(index), last: ChunkIndex(index) };
             let found = client.admin().explain(vec![range]).await?;
             return chunk(
                 client,
@@ -81,17 +81,13 @@ impl WhyArgs {
 }
 
 async fn file(client: &Client, name: FileName) -> Result<Answer, Failure> {
-    let info = client.tree().stat(FileTarget::Name(name)).await?;
+    let info = client.tree().stat(name).await?;
     let range = |extent: &Extent| {
         let index =
             |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
-        ExplainChunks {
-            content: extent.content,
-            first: index(extent.from),
-            last: index(extent.from + extent.length - 1),
-        }
+        ExplainChunks { blob: extent.blob, first: index(extent.from), last: index(extent.from + extent.length - 1) }
     };
-    let ranges = client.tree().extents(info.file).await?.extents.iter().map(range).collect();
+    let ranges = client.tree().extents(info.revision()).await?.extents.iter().map(range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
         let what = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(vec![("file", format!("{} is {what}, and needs no storage node", info.name))]);
@@ -117,7 +113,7 @@ async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<Answer, Failu
         None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
         None => "nothing to do",
     };
-    let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.file, told.chunk.index)).await?;
+    let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index)).await?;
     let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
     Ok(vec![
         ("chunk", format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)),

@@ -9,10 +9,10 @@ use crate::view::json;
 use crate::view::output::print;
 use crate::view::progress::ProgressDisplay;
 use clap::Args;
-use dfs_client::{ClientError, PipeSource, Source, UploadRequest};
+use dfs_client::{ClientError, PipeSource, Replace, Source, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{FileInfo, Replace};
+use dfs_core::wire::metadata::FileInfo;
 use dfs_transport::world::World;
 use std::path::PathBuf;
 
@@ -87,9 +87,13 @@ impl AppendArgs {
         client.close().await;
         appended.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
-                let why = "it is a directory or a symbolic link, or it is below a file";
+                let why = "it is a directory, or it is below a file";
                 Failure::new(Exit::AlreadyExists, format_args!("cannot append to {}: {why}", self.name))
             }
+            ClientError::Refused(Refusal::NotRegularFile) => Failure::new(
+                Exit::AlreadyExists,
+                format_args!("cannot append to {}: it is not a regular file", self.name),
+            ),
             error @ ClientError::Unavailable { .. } => self.with_doubt(error.into()),
             other => other.into(),
         })

@@ -7,18 +7,17 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, Replace};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{FileTarget, Replace};
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli copy --from photos/cat.jpg --to photos/backup.jpg
   dfs-cli copy --from photos --to archive/photos
 
-Copies take no time and no space: both files use the same data until one of them changes. Copying a file is atomic; copying a directory is not. If the new directory exists, the files are added to it.";
+Copies take no time and no space: both files use the same data until one of them changes. Copying a file is atomic; copying a directory is not. If the new directory exists, the files are added to it. Hard links become separate files.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -57,7 +56,7 @@ impl CopyArgs {
     async fn copy(&self, client: &Client) -> Result<String, ClientError> {
         let CopyArgs { from, to, .. } = self;
         let replace = if self.overwrite { Replace::Any } else { Replace::Never };
-        let missing = match client.tree().copy(FileTarget::Name(from.clone()), to.clone(), replace).await {
+        let missing = match client.tree().copy(from.clone(), to.clone(), replace).await {
             Ok(file) => return Ok(format!("copied {from} to {to}: {}", ByteCount(file.size))),
             Err(error @ ClientError::NotFound { .. }) => error,
             Err(error) => return Err(error),

@@ -10,10 +10,10 @@ use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::{Client, Removal};
-use dfs_core::id::FileId;
+use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::FileTarget;
+use dfs_core::wire::metadata::{FileInfo, FileTarget};
 use dfs_transport::world::World;
 
 const EXAMPLES: &str = "\
@@ -22,7 +22,7 @@ Examples:
   dfs-cli delete --id 7
   dfs-cli delete -r photos/2026/
 
-Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after that. A file that is created or replaced while -r runs may stay.";
+Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that is created or replaced while -r runs may stay.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -45,9 +45,9 @@ struct Target {
     /// Name of the file to delete
     #[arg(short, long)]
     name: Option<FileName>,
-    /// Id of the file version to delete, with all bytes appended to it; a newer version is kept
+    /// Inode number of the file to delete; another file that has taken its name is kept
     #[arg(long)]
-    id: Option<FileId>,
+    id: Option<InodeId>,
     /// Delete everything whose name begins with this text; end it with / for a directory
     #[arg(short, long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     recursive: Option<String>,
@@ -62,9 +62,14 @@ impl DeleteArgs {
                 let deleted = match &self.target {
                     Target { recursive: Some(prefix), .. } => self.delete_all(world, client, prefix).await?,
                     Target { name, id, .. } => {
-                        let by_id = || FileTarget::Id(id.unwrap_or_default());
-                        let file = client.tree().delete(name.clone().map_or_else(by_id, FileTarget::Name)).await?;
-                        format!("deleted {} (id {})", file.name, file.file)
+                        let file = match name {
+                            Some(name) => client.tree().delete(name.clone(), None).await?,
+                            None => {
+                                let file = client.tree().stat(FileTarget::Inode(id.unwrap_or_default())).await?;
+                                client.tree().delete(only_name(&file)?, Some(file.inode)).await?
+                            }
+                        };
+                        format!("deleted {} (id {})", file.name, file.inode)
                     }
                 };
                 if !self.quiet {
@@ -88,6 +93,17 @@ impl DeleteArgs {
         }
         let mut failed = failure_notes("not deleted");
         summary(prefix, client.tree().delete_all(prefix, |entry, error| failed(&entry.text(), error)).await)
+    }
+}
+
+/// Returns the name of a file. Fails if it has none, or several.
+fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
+    let FileInfo { inode, name, links, .. } = file;
+    match links {
+        0 => Err(Failure::new(Exit::NotFound, format_args!("inode {inode} is already deleted"))),
+        1 => Ok(name.clone()),
+        _ => Err(Failure::new(Exit::Refused, format_args!("inode {inode} has {links} names, such as {name}"))
+            .hint("delete each with --name")),
     }
 }
 
@@ -121,7 +137,14 @@ fn summary(prefix: &str, removal: Removal) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::view::json::tests::file_info;
     use dfs_client::ClientError;
+
+    #[test]
+    fn an_inode_number_deletes_only_a_file_with_one_name() {
+        let name = |links| only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.exit);
+        assert_eq!([0, 1, 2].map(name), [Err(Exit::NotFound), Ok(FileName::new("a").unwrap()), Err(Exit::Refused)]);
+    }
 
     #[test]
     fn the_question_says_that_a_prefix_is_meant() {

@@ -72,7 +72,7 @@ impl RemoveDirectoryArgs {
         run_with_client(
             |world| common.cluster.client(world),
             async |_, client| {
-                let removed = client.tree().remove_directory(name.clone(), false).await;
+                let removed = client.tree().remove_directory(name.clone(), false, None).await;
                 removed.map_err(|error| explain(error, &name))?;
                 common.report(format_args!("removed {name}/"));
                 Ok(())

@@ -6,9 +6,9 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::local::link;
 use crate::local::local_file::{directory_of, is_stdout, is_stream, open_stream, sync};
-use crate::local::part_file::{Kept, Leftovers, PartFile, set_modified};
+use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode, set_modified};
+use crate::local::{link, special_file};
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
@@ -19,7 +19,7 @@ use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::time::FileTime;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileTarget};
+use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
 use dfs_transport::world::World;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -33,7 +33,9 @@ Examples:
   dfs-cli download -n logs/today -o - --range -4096
   dfs-cli download -r photos/2026 -o pictures
 
-The local file appears once it is complete. To resume an interrupted download, run the same command again. With -r, files that are already up to date are skipped; if some files fail, the others are still downloaded.";
+The local file appears once it is complete. To resume an interrupted download, run the same command again. With -r, files that are already up to date are skipped; if some files fail, the others are still downloaded. Hard links within the directory, named pipes and sockets are restored.
+
+Downloaded files belong to the user who runs the command. With --privileged, anybody who can write to the cluster can therefore create programs that run as this user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -63,6 +65,9 @@ pub struct DownloadArgs {
     /// Also restore symbolic links that point outside of the directory
     #[arg(long)]
     all_links: bool,
+    /// Also set the set-user-ID and set-group-ID bits, and create device nodes
+    #[arg(long)]
+    privileged: bool,
     /// Number of chunks to download in parallel, per file
     #[arg(long, value_name = "N", default_value_t = PARALLEL_DEFAULT as u16,
           value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
@@ -124,6 +129,17 @@ impl DownloadArgs {
         if self.verify_only { "verifying" } else { "downloading" }
     }
 
+    /// Returns the permissions to restore for a file or directory, if any.
+    fn mode(&self, attributes: FileAttributes) -> Option<FileMode> {
+        let mode = attributes.mode.filter(|_| !self.no_preserve);
+        if self.privileged { mode } else { mode.map(FileMode::without_set_id) }
+    }
+
+    /// Returns the modification time to restore for a file or directory, if any.
+    fn modified(&self, attributes: FileAttributes) -> Option<FileTime> {
+        (!self.no_preserve).then_some(attributes.modified)
+    }
+
     fn is_quiet(&self) -> bool {
         self.quiet || self.json
     }
@@ -136,15 +152,19 @@ impl Download<'_> {
         // The last component of a valid name has no slash and is not `..`, so the file stays in the current directory.
         let out = arguments.out.as_deref().unwrap_or(Path::new(name.base()));
         let out = (!arguments.verify_only && !arguments.writes_to_stdout()).then_some(out);
-        let found = self.client.tree().stat(FileTarget::Name(name.clone())).await.map_err(Failure::from);
+        let found = self.client.tree().stat(name.clone()).await.map_err(Failure::from);
         let result = match &found {
             Ok(file) => self.fetch(file, out, &progress).await,
             Err(failure) => Err(failure.clone()),
         };
         let result = match result {
-            Ok(Transferred { outcome: TransferOutcome::Skipped, .. }) => {
+            Ok(Transferred { outcome: TransferOutcome::SkippedLink, .. }) => {
                 let message = format!("{name} is a symbolic link that points outside of the directory");
                 Err(Failure::new(Exit::Refused, message).hint("use --all-links to restore it"))
+            }
+            Ok(Transferred { outcome: TransferOutcome::SkippedDevice, .. }) => {
+                Err(Failure::new(Exit::Refused, format_args!("{name} is a device node"))
+                    .hint("use --privileged to create it"))
             }
             result => result,
         };
@@ -173,11 +193,8 @@ impl Download<'_> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         let request = self.arguments.request();
-        if let Some(out) = out.filter(|out| !is_stream(out)) {
-            return match file.attributes.is_link {
-                true => self.save_link(file, out, Path::new(file.name.base())).await,
-                false => self.save(file, out, request, progress).await,
-            };
+        if let Some(out) = out.filter(|out| !is_stream(out) || special_file::is_at(out, file.attributes.file_type)) {
+            return self.save(file, out, Path::new(file.name.base()), request, progress).await;
         }
         // A program may wait for the first bytes.
         let request = DownloadRequest { starts_early: !self.arguments.verify_only, ..request };
@@ -192,18 +209,37 @@ impl Download<'_> {
             let (writer, stream) = opening.await?.map_err(|cause| failed(&cause))?;
             write_all(self.world, reader, writer, progress, failed).await?;
             self.blocking(move || sync(&stream)).await?.map_err(|cause| failed(&cause))?;
-            return Ok(Transferred { outcome: self.arguments.goal(), resumed_bytes: 0 });
+            return Ok(self.arguments.goal().into());
         }
         if self.arguments.verify_only {
             write_all(self.world, reader, io::sink(), progress, Failure::output).await?;
         } else {
             write_all(self.world, reader, io::stdout(), progress, Failure::output).await?;
         }
-        Ok(Transferred { outcome: self.arguments.goal(), resumed_bytes: 0 })
+        Ok(self.arguments.goal().into())
+    }
+
+    /// Restores a file of any type at the local path `out`. `below` is its path in the directory that is downloaded.
+    async fn save(
+        &self,
+        file: &FileInfo,
+        out: &Path,
+        below: &Path,
+        request: DownloadRequest,
+        progress: &dyn Progress,
+    ) -> Result<Transferred, Failure> {
+        match file.attributes.file_type {
+            FileType::Regular => self.save_regular(file, out, request, progress).await,
+            FileType::Symlink => self.save_link(file, out, below).await,
+            FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.arguments.privileged => {
+                Ok(TransferOutcome::SkippedDevice.into())
+            }
+            _ => self.save_special(file, out).await,
+        }
     }
 
     /// Downloads a file to the local path `out`. Resumes an interrupted download, and skips a file that is up to date.
-    async fn save(
+    async fn save_regular(
         &self,
         file: &FileInfo,
         out: &Path,
@@ -225,12 +261,12 @@ impl Download<'_> {
                 let target = out.to_owned();
                 self.blocking(move || change_modified(&target, found, modified)).await?;
             }
-            return Ok(Transferred { outcome: TransferOutcome::Unchanged, resumed_bytes: 0 });
+            return Ok(TransferOutcome::Unchanged.into());
         }
-        let (target, version, entropy) = (out.to_owned(), file.clone(), self.world.entropy.clone());
+        let (target, source, entropy) = (out.to_owned(), file.clone(), self.world.entropy.clone());
         let (leftovers, kept) = (Arc::clone(&self.leftovers), self.kept.clone());
         let open = move || {
-            let part = PartFile::resume(&target, &version, &leftovers, &kept, &entropy)?;
+            let part = PartFile::resume(&target, &source, &leftovers, &kept, &entropy)?;
             let written = part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
             Ok::<_, Failure>((part, written))
         };
@@ -259,23 +295,37 @@ impl Download<'_> {
         }
         let target = link::target(content);
         if !self.arguments.all_links && !link::stays_inside(below, &target) {
-            return Ok(Transferred { outcome: TransferOutcome::Skipped, resumed_bytes: 0 });
+            return Ok(TransferOutcome::SkippedLink.into());
         }
-        let modified = (!self.arguments.no_preserve).then_some(file.attributes.modified);
-        let temporary = directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()));
-        let path = out.to_owned();
+        let (path, temporary, modified) =
+            (out.to_owned(), self.temporary(out), self.arguments.modified(file.attributes));
         let replaced = self.blocking(move || link::replace(&path, &temporary, &target, modified)).await?;
         let is_new = replaced.map_err(|cause| Failure::local_file("write", out, &cause))?;
-        let outcome = if is_new { TransferOutcome::Downloaded } else { TransferOutcome::Unchanged };
-        Ok(Transferred { outcome, resumed_bytes: 0 })
+        Ok(if is_new { TransferOutcome::Downloaded } else { TransferOutcome::Unchanged }.into())
+    }
+
+    /// Creates a named pipe, a socket or a device node at the local path `out`.
+    async fn save_special(&self, file: &FileInfo, out: &Path) -> Result<Transferred, Failure> {
+        let (path, temporary, file_type) = (out.to_owned(), self.temporary(out), file.attributes.file_type);
+        let mode = self.arguments.mode(file.attributes).unwrap_or_else(new_file_mode);
+        let modified = self.arguments.modified(file.attributes);
+        let replaced =
+            self.blocking(move || special_file::replace(&path, &temporary, file_type, mode, modified)).await?;
+        let is_new = replaced.map_err(|cause| Failure::local_file("create", out, &cause))?;
+        Ok(if is_new { TransferOutcome::Downloaded } else { TransferOutcome::Unchanged }.into())
+    }
+
+    /// Returns an unused name next to `out`, for a link or a special file that is then renamed.
+    fn temporary(&self, out: &Path) -> PathBuf {
+        directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()))
     }
 
     /// Makes a complete download get the attributes of the source file, as far as the command line asks for them.
     fn with_attributes(&self, file: &FileInfo, mut part: PartFile) -> PartFile {
-        let FileAttributes { modified, mode, .. } = file.attributes;
-        if !self.arguments.no_preserve {
-            let is_whole = self.arguments.range.is_none();
-            part.set_attributes(is_whole.then_some(modified), mode);
+        let modified = self.arguments.modified(file.attributes).filter(|_| self.arguments.range.is_none());
+        part.set_attributes(modified, self.arguments.mode(file.attributes));
+        if self.arguments.privileged {
+            part.allow_set_id();
         }
         part
     }
@@ -300,7 +350,7 @@ impl Download<'_> {
             Some(range) => range.resolve(file.size).ok().map(|span| span.length),
             None => Some(file.size),
         });
-        FileResult { name: Some(name), path, id: file.map(|file| file.file), bytes, result }
+        FileResult { name: Some(name), path, id: file.map(|file| file.inode), bytes, result }
     }
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {

@@ -10,13 +10,13 @@ use crate::view::output::print;
 use crate::view::table::Table;
 use clap::Args;
 use dfs_client::{Client, ClientError};
-use dfs_core::id::FileId;
+use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, OpenUpload,
-    UploadList,
+    RemovalReason, UploadList,
 };
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ pub struct ListArgs {
     /// Also list open (unfinished) uploads
     #[arg(long)]
     all: bool,
-    /// List the deleted and replaced files that can be restored, instead of existing ones
+    /// List the files and directories that can be restored, instead of existing ones
     #[arg(long, conflicts_with_all = ["delimiter", "all"])]
     deleted: bool,
     /// Maximum number of files and directories, and of open uploads [default: no limit]
@@ -101,7 +101,10 @@ impl ListArgs {
         let entries = async |after: Option<&String>, limit| {
             let after = after.cloned();
             let EntryPage { mut entries, more } = match self.delimiter {
-                Some(_) => client.tree().list_level_page(&ListLevel { prefix: prefix(), after, limit }).await?,
+                Some(_) => {
+                    let request = ListLevel { start: InodeId::ROOT, prefix: prefix(), after, limit };
+                    client.tree().list_level_page(&request).await?
+                }
                 None => client.tree().list_page(&ListFiles { prefix: prefix(), after, limit }).await?,
             };
             let next = entries.last().filter(|_| more).map(ListEntry::text);
@@ -114,10 +117,10 @@ impl ListArgs {
         let format = Format { fields: ("entries", "more"), json: json::entry, table: entry_table, if_none: "no files" };
         self.print_pages(&format, entries, if self.json { "{" } else { "" }).await?;
         if self.all {
-            let uploads = async |after: Option<&(FileName, FileId)>, limit| {
+            let uploads = async |after: Option<&(FileName, BlobNumber)>, limit| {
                 let request = ListUploads { prefix: prefix(), after: after.cloned(), limit };
                 let UploadList { uploads, more } = client.tree().list_uploads_page(&request).await?;
-                let next = uploads.last().filter(|_| more).map(|upload| (upload.name.clone(), upload.file));
+                let next = uploads.last().filter(|_| more).map(|upload| (upload.name.clone(), upload.blob));
                 Ok((uploads, next))
             };
             let format = Format {
@@ -175,7 +178,7 @@ fn entry_table(entries: &[ListEntry]) -> Table<6> {
         match entry {
             ListEntry::Directory(_) => table.row([&"-", &"-", &"-", &"-", &"-", &entry.text()]),
             ListEntry::File(file) => table.row([
-                &file.file,
+                &file.inode,
                 &ByteCount(file.size),
                 &json::chunks(file).map_or("-".to_owned(), |chunks| chunks.to_string()),
                 &file.replication,
@@ -189,15 +192,23 @@ fn entry_table(entries: &[ListEntry]) -> Table<6> {
 
 fn deleted_table(files: &[DeletedFile]) -> Table<5> {
     let mut table = Table::new([">ID", ">SIZE", "WHAT HAPPENED", "RESTORABLE FOR", "NAME"]);
-    for DeletedFile { info, reason, removed_ms, left_ms } in files {
+    for DeletedFile { entry, reason, removed_ms, left_ms, .. } in files {
+        let (id, size) = match (entry, reason) {
+            (ListEntry::Directory(_), _) => ("-".to_owned(), "-".to_owned()),
+            // The inode has other bytes now, so only the revision identifies this version.
+            (ListEntry::File(file), RemovalReason::Overwritten) => {
+                (file.revision().to_string(), ByteCount(file.size).to_string())
+            }
+            (ListEntry::File(file), _) => (file.inode.to_string(), ByteCount(file.size).to_string()),
+        };
         let happened = format!("{reason} {} ago", span_ms(*removed_ms));
-        table.row([&info.file, &ByteCount(info.size), &happened, &span_ms(*left_ms), &info.name]);
+        table.row([&id, &size, &happened, &span_ms(*left_ms), &entry.text()]);
     }
     table
 }
 
 fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
-    let mut table = Table::new([">ID", ">SIZE", ">UPLOADED CHUNKS", ">IDLE", "OPEN UPLOAD"]);
+    let mut table = Table::new([">BLOB", ">SIZE", ">UPLOADED CHUNKS", ">IDLE", "OPEN UPLOAD"]);
     for upload in uploads {
         let (size, chunks) = match upload.size_hint {
             Some(size) => {
@@ -206,7 +217,7 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
             }
             None => ("unknown".to_owned(), upload.chunks.to_string()),
         };
-        table.row([&upload.file, &size, &chunks, &span_ms(upload.idle_ms), &upload.name]);
+        table.row([&upload.blob, &size, &chunks, &span_ms(upload.idle_ms), &upload.name]);
     }
     table
 }
@@ -214,29 +225,17 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, directory_info, file_info, trash_item};
     use dfs_core::time::WallTime;
     use dfs_core::unit::ChunkSize;
-    use dfs_core::wire::metadata::{DirectoryInfo, FileInfo, RemovalReason};
+    use dfs_core::wire::metadata::FileInfo;
     use serde_json::json;
 
     #[test]
     fn files_and_directories_are_listed_with_their_names_last() {
-        let file = FileInfo {
-            extended: Default::default(),
-            lineage: Default::default(),
-            stored_bytes: 0,
-            file: FileId(7),
-            name: FileName::new("photos/cat.jpg").unwrap(),
-            size: (4 << 20) + 1,
-            chunk_size: ChunkSize::default(),
-            replication: 3,
-            attributes: WallTime(1_795_336_565_000).into(),
-            extents: 0,
-        };
-        let name = FileName::new("photos/2026").unwrap();
-        let directory = DirectoryInfo { extended: Default::default(), name, entries: 3, attributes: None };
-        let entries = [ListEntry::Directory(directory), ListEntry::File(file)];
+        let file =
+            FileInfo { attributes: WallTime(1_795_336_565_000).into(), ..file_info("photos/cat.jpg", (4 << 20) + 1) };
+        let entries = [ListEntry::Directory(directory_info("photos/2026", 3)), ListEntry::File(file)];
         assert_eq!(
             entry_table(&entries).to_string(),
             "ID     SIZE  CHUNKS  COPIES  MODIFIED (UTC)       NAME\n \
@@ -251,35 +250,30 @@ mod tests {
 
     #[test]
     fn a_deleted_file_shows_for_how_long_it_can_be_restored() {
-        let info = FileInfo {
-            extended: Default::default(),
-            lineage: Default::default(),
-            stored_bytes: 0,
-            file: FileId(7),
-            name: FileName::new("photos/cat.jpg").unwrap(),
-            size: 2048,
-            chunk_size: ChunkSize::default(),
-            replication: 3,
-            attributes: WallTime(0).into(),
-            extents: 0,
-        };
-        let deleted = |reason| DeletedFile { info: info.clone(), reason, removed_ms: 250_000, left_ms: 3_600_000 };
-        let files = [deleted(RemovalReason::Deleted), deleted(RemovalReason::Replaced)];
+        let file = |reason| trash_item(ListEntry::File(file_info("photos/cat.jpg", 2048)), reason);
+        let directory = trash_item(ListEntry::Directory(directory_info("photos", 0)), RemovalReason::Deleted);
+        let files =
+            [directory, file(RemovalReason::Deleted), file(RemovalReason::Replaced), file(RemovalReason::Overwritten)];
         assert_eq!(
-            deleted_table(&files).to_string(),
-            "ID   SIZE  WHAT HAPPENED            RESTORABLE FOR  NAME\n \
-              7  2 KiB  deleted 4 min 10 s ago   1 h 0 min       photos/cat.jpg\n \
-              7  2 KiB  replaced 4 min 10 s ago  1 h 0 min       photos/cat.jpg\n"
+            deleted_table(&files).to_string().lines().collect::<Vec<_>>(),
+            [
+                "   ID   SIZE  WHAT HAPPENED               RESTORABLE FOR  NAME",
+                "    -      -  deleted 4 min 10 s ago      1 h 0 min       photos/",
+                "    7  2 KiB  deleted 4 min 10 s ago      1 h 0 min       photos/cat.jpg",
+                "    7  2 KiB  replaced 4 min 10 s ago     1 h 0 min       photos/cat.jpg",
+                "7@230  2 KiB  overwritten 4 min 10 s ago  1 h 0 min       photos/cat.jpg",
+            ]
         );
         let json = files.each_ref().map(json::deleted_file);
-        assert_eq!((&json[0]["reason"], &json[1]["reason"]), (&"deleted".into(), &"replaced".into()));
+        assert_eq!(json.each_ref().map(|item| &item["reason"]), ["deleted", "deleted", "replaced", "overwritten"]);
+        assert_eq!((&json[0]["type"], &json[3]["revision"]), (&"directory".into(), &"7@230".into()));
         assert_documented("list --deleted", &[json!({ "deleted_files": json, "more": false })]);
     }
 
     #[test]
     fn an_open_upload_shows_how_far_it_is_and_since_when_nothing_happens() {
         let sized = OpenUpload {
-            file: FileId(9),
+            blob: BlobNumber(9),
             name: FileName::new("a").unwrap(),
             chunk_size: ChunkSize::default(),
             chunks: 3,
@@ -288,10 +282,12 @@ mod tests {
         };
         let unsized_ = OpenUpload { size_hint: None, ..sized.clone() };
         assert_eq!(
-            upload_table(&[sized, unsized_.clone()]).to_string(),
-            "ID     SIZE  UPLOADED CHUNKS        IDLE  OPEN UPLOAD\n \
-              9   40 MiB          3 of 10  4 min 10 s  a\n \
-              9  unknown                3  4 min 10 s  a\n"
+            upload_table(&[sized, unsized_.clone()]).to_string().lines().collect::<Vec<_>>(),
+            [
+                "BLOB     SIZE  UPLOADED CHUNKS        IDLE  OPEN UPLOAD",
+                "   9   40 MiB          3 of 10  4 min 10 s  a",
+                "   9  unknown                3  4 min 10 s  a",
+            ]
         );
         let uploads = [json::open_upload(&unsized_)];
         assert!(uploads[0]["size_bytes"].is_null());

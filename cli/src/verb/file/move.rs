@@ -59,8 +59,12 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
         ClientError::NameExists { .. } => Failure::new(Exit::AlreadyExists, format_args!("{to} already exists"))
             .hint("choose another name, or delete or move that file first"),
         ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot move {from} to {to}: the new name is below {from} itself or below a file");
+            let message = format!("cannot move {from} to {to}: the new name is below a file");
             Failure::new(Exit::AlreadyExists, message).hint("choose another name")
+        }
+        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => {
+            Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
+                .hint(format_args!("choose a name outside of {from}"))
         }
         ClientError::Refused(refusal @ Refusal::NameTooLong) => {
             Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
@@ -80,6 +84,7 @@ mod tests {
         for (error, exit, word) in [
             (ClientError::NameExists { name: to.clone() }, Exit::AlreadyExists, "b/c already exists"),
             (ClientError::Refused(Refusal::NameConflict), Exit::AlreadyExists, "below a file"),
+            (ClientError::Refused(Refusal::MoveIntoItself), Exit::Refused, "into itself"),
             (ClientError::Refused(Refusal::NameTooLong), Exit::Refused, "exceed 1024 bytes"),
         ] {
             let failure = explain(error, &from, &to);

@@ -20,7 +20,7 @@ Examples:
   dfs-cli replication --name photos --copies 4
   dfs-cli replication --name photos --inherit
 
-For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number; files that are moved or copied keep theirs.";
+For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number, and copies get at least this number. Files that are moved keep theirs.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -1,18 +1,22 @@
-//! `undelete`: restores a deleted or replaced file, or all deleted files whose names begin with a prefix.
+//! `undelete`: restores a deleted or replaced file, or undoes the last removal in a directory.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::many_files::{check_complete, failure_notes};
 use crate::command::runtime::run_with_client;
+use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, ClientError, Restoration};
-use dfs_core::id::FileId;
+use dfs_client::{Client, ClientError, EarlierOperation, Replace, Restoration, RestoreScope};
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{FileTarget, Replace};
+use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
+use std::time::Duration;
+
+/// Maximum number of earlier operations that are listed.
+const EARLIER_SHOWN_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -20,9 +24,13 @@ Examples:
   dfs-cli undelete --name photos/cat.jpg
   dfs-cli undelete --name notes --overwrite       undo an overwrite
   dfs-cli undelete --id 7 --to notes-of-yesterday
-  dfs-cli undelete -r photos/2026/
+  dfs-cli undelete --id 7@230 --to notes-before   a version that a program has overwritten
+  dfs-cli undelete -r photos/2026/                undo the last removal there
+  dfs-cli undelete -r photos/2026/ --since 2h     undo all removals of the last two hours
 
-Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows delete_grace_ms). With -r, only deleted files whose names are free are restored. Directories come back with their files, but without their permissions.";
+Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows delete_grace_ms). They keep their inode numbers.
+
+With -r, the last operation that has removed something there is undone: one command, or what one process has removed in a mount. Directories come back with their permissions. Names that are in use stay as they are. Earlier operations are listed, and --since undoes them too. Running the command again undoes the next earlier one.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -35,6 +43,9 @@ pub struct UndeleteArgs {
     /// Replace an existing file
     #[arg(long, conflicts_with = "recursive")]
     overwrite: bool,
+    /// With -r: restore everything that was deleted within this time, such as 10min or 2h
+    #[arg(long, value_name = "TIME", value_parser = parse_span, conflicts_with_all = ["name", "id"])]
+    since: Option<Duration>,
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
@@ -48,54 +59,106 @@ struct Target {
     /// Name of the file, to restore the version that was deleted or replaced last
     #[arg(short, long)]
     name: Option<FileName>,
-    /// Id of the version to restore
-    #[arg(long)]
-    id: Option<FileId>,
-    /// Restore all deleted files whose names begin with this text; end it with / for a directory
+    /// Inode number or revision to restore, as `list --deleted` shows it
+    #[arg(long, value_parser = parse_id)]
+    id: Option<FileTarget>,
+    /// Undo the last removal of names that begin with this text; end it with / for a directory
     #[arg(short, long, value_name = "PREFIX")]
     recursive: Option<String>,
+}
+
+/// Parses an inode number such as `17`, or a revision such as `17@230`.
+fn parse_id(text: &str) -> Result<FileTarget, &'static str> {
+    let id = text.parse().map(FileTarget::Inode).or_else(|_| text.parse().map(FileTarget::Revision));
+    id.map_err(|_| "write an inode number such as 17, or a revision such as 17@230")
 }
 
 impl UndeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.client(world),
-            async |_, client| {
-                let restored = match &self.target {
-                    Target { recursive: Some(prefix), .. } => restore_all(client, prefix).await?,
-                    target => self.restore(client, target).await.map_err(explain)?,
-                };
-                if !self.quiet {
-                    note(restored);
-                }
-                Ok(())
+            async |_, client| match &self.target {
+                Target { recursive: Some(prefix), .. } => self.restore_all(client, prefix).await,
+                Target { name: Some(name), .. } => self.restore_name(client, name).await,
+                Target { id, .. } => self.restore_id(client, id.clone().expect("one target is required")).await,
             },
         )
     }
 
-    async fn restore(&self, client: &Client, target: &Target) -> Result<String, ClientError> {
-        let replace = if self.overwrite { Replace::Any } else { Replace::Never };
-        let file = match target {
-            Target { name: Some(name), .. } => {
-                let to = self.to.clone().unwrap_or_else(|| name.clone());
-                client.tree().restore(name, to, replace).await?
-            }
-            Target { id, .. } => {
-                let version = FileTarget::Id(id.unwrap_or_default());
-                let to = match &self.to {
-                    Some(to) => to.clone(),
-                    None => client.tree().stat(version.clone()).await?.name,
-                };
-                client.tree().copy(version, to, replace).await?
-            }
+    async fn restore_name(&self, client: &Client, name: &FileName) -> Result<(), Failure> {
+        let to = self.to.clone().unwrap_or_else(|| name.clone());
+        let file = client.tree().restore(name, to, self.replace()).await.map_err(explain)?;
+        self.report(&restored(&ListEntry::File(file)));
+        Ok(())
+    }
+
+    /// Gives an inode a name again, or copies a revision.
+    async fn restore_id(&self, client: &Client, id: FileTarget) -> Result<(), Failure> {
+        let tree = client.tree();
+        let to = match &self.to {
+            Some(to) => to.clone(),
+            None => last_name(&id, tree.stat(id.clone()).await.map_err(explain)?)?,
         };
-        Ok(format!("restored {} ({})", file.name, ByteCount(file.size)))
+        let entry = match id {
+            FileTarget::Inode(inode) => tree.link(inode, to, self.overwrite).await,
+            revision => tree.copy(revision, to, self.replace()).await.map(ListEntry::File),
+        };
+        self.report(&restored(&entry.map_err(explain)?));
+        Ok(())
+    }
+
+    async fn restore_all(&self, client: &Client, prefix: &str) -> Result<(), Failure> {
+        let scope = self.since.map_or(RestoreScope::LastOperation, RestoreScope::Since);
+        let mut failed = failure_notes("not restored");
+        let restoration = client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text(), error)).await;
+        let earlier = earlier_operations(&restoration.earlier);
+        let outcome = summary(prefix, restoration).map(|restored| self.report(&restored));
+        if let Some(earlier) = earlier {
+            self.report(&earlier);
+        }
+        outcome
+    }
+
+    fn replace(&self) -> Replace {
+        if self.overwrite { Replace::Any } else { Replace::Never }
+    }
+
+    fn report(&self, text: &str) {
+        if !self.quiet {
+            note(text);
+        }
     }
 }
 
-async fn restore_all(client: &Client, prefix: &str) -> Result<String, Failure> {
-    let mut failed = failure_notes("not restored");
-    summary(prefix, client.tree().restore_all(prefix, |file, error| failed(file.name.as_str(), error)).await)
+/// Returns the name under which `id` is restored without `--to`. Fails for an inode that still has a name.
+fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
+    if matches!(id, FileTarget::Inode(_)) && file.links > 0 {
+        return Err(Failure::new(Exit::AlreadyExists, format_args!("{id} already exists as {}", file.name))
+            .hint("restore one of its removed names with --name, or give it another name with --to"));
+    }
+    Ok(file.name)
+}
+
+fn restored(entry: &ListEntry) -> String {
+    match entry {
+        ListEntry::File(file) => format!("restored {} ({})", file.name, ByteCount(file.size)),
+        ListEntry::Directory(_) => format!("restored {}", entry.text()),
+    }
+}
+
+/// Lists the operations that were not undone, if there are any.
+fn earlier_operations(earlier: &[EarlierOperation]) -> Option<String> {
+    if earlier.is_empty() {
+        return None;
+    }
+    let mut text = "earlier operations were not undone; --since TIME undoes them too:".to_owned();
+    for operation in earlier.iter().take(EARLIER_SHOWN_MAX) {
+        text += &format!("\n  {} ago: {} removed", span(operation.age), count(operation.items, "name", "names"));
+    }
+    if earlier.len() > EARLIER_SHOWN_MAX {
+        text += "\n  and more: see `dfs-cli list --deleted`";
+    }
+    Some(text)
 }
 
 /// Adds what the user can do to the error of a single file.
@@ -111,34 +174,68 @@ fn explain(error: ClientError) -> Failure {
 
 /// Describes the result of `-r`. Fails if files with the prefix may be left, or if there were none.
 fn summary(prefix: &str, restoration: Restoration) -> Result<String, Failure> {
-    let Restoration { files, bytes, blocked, failed, stopped } = restoration;
+    let Restoration { files, directories, bytes, blocked, failed, stopped, earlier } = restoration;
     let mut restored = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
+    if directories > 0 {
+        restored += &format!(" and {}", count(directories, "directory", "directories"));
+    }
     if blocked > 0 {
         restored += &format!("; skipped {} (name in use)", count(blocked, "file", "files"));
     }
     check_complete(&restored, "restored", failed, stopped)?;
-    if files == 0 && blocked > 0 {
+    if files + directories > 0 {
+        return Ok(restored);
+    }
+    if blocked > 0 {
         return Err(
             Failure::new(Exit::AlreadyExists, restored).hint("restore single files under other names with --to")
         );
     }
-    if files == 0 {
-        return Err(Failure::new(
-            Exit::NotFound,
-            format_args!("no deleted file has a name that begins with {prefix:?}"),
-        ));
-    }
-    Ok(restored)
+    let which = if earlier.is_empty() { "no deleted file" } else { "no file that was deleted in this time" };
+    Err(Failure::new(Exit::NotFound, format_args!("{which} has a name that begins with {prefix:?}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::view::json::tests::file_info;
+    use dfs_core::id::InodeId;
+
+    #[test]
+    fn an_id_is_an_inode_number_or_a_revision() {
+        assert_eq!(parse_id("7"), Ok(FileTarget::Inode(InodeId(7))));
+        assert_eq!(parse_id("7@230"), Ok(FileTarget::Revision(file_info("a", 1).revision())));
+        for wrong in ["", "a", "7@", "@230", "7:3"] {
+            assert!(parse_id(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_inode_that_has_a_name_is_not_restored_but_its_old_revision_is() {
+        let name = |id, links| last_name(&parse_id(id).unwrap(), FileInfo { links, ..file_info("a", 1) });
+        assert_eq!(name("7", 0).unwrap().as_str(), "a");
+        assert_eq!(name("7", 1).unwrap_err().message, "inode 7 already exists as a");
+        assert_eq!(name("7@230", 1).unwrap().as_str(), "a");
+    }
+
+    #[test]
+    fn earlier_operations_are_listed_with_their_age() {
+        let operation = |items| EarlierOperation { age: Duration::from_secs(250), items };
+        assert_eq!(earlier_operations(&[]), None);
+        let many: Vec<EarlierOperation> = (1..50).map(operation).collect();
+        let text = earlier_operations(&many).unwrap();
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!((lines[2], lines.len()), ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2));
+        let too_recent = summary("a/", Restoration { earlier: many, ..Restoration::default() }).unwrap_err();
+        assert!(too_recent.exit == Exit::NotFound && too_recent.message.contains("in this time"), "{too_recent}");
+    }
 
     #[test]
     fn the_exit_code_says_whether_all_is_restored() {
         let done = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
         assert_eq!(summary("a/", done()).unwrap(), "restored 2 files (2 KiB)");
+        let only_directory = summary("a/", Restoration { directories: 1, ..Restoration::default() }).unwrap();
+        assert_eq!(only_directory, "restored 0 files (0 B) and 1 directory");
         let some_blocked = summary("a/", Restoration { blocked: 3, ..done() }).unwrap();
         assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
         let all_blocked = summary("a/", Restoration { blocked: 1, ..Restoration::default() }).unwrap_err();

@@ -11,13 +11,13 @@ use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::Args;
-use dfs_client::{Client, ClientError, FileSource, PipeSource, Resume, Source, UploadRequest};
+use dfs_client::{Client, ClientError, FileSource, PipeSource, Replace, Resume, Source, UploadRequest};
 use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::{FileInfo, FileTarget, Replace};
+use dfs_core::wire::metadata::{FileInfo, FileType};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use tree::TreeUpload;
@@ -29,7 +29,9 @@ Examples:
   dfs-cli upload -r photos --name backup/photos
   tar c /etc | dfs-cli upload -f - -n backups/etc.tar
 
-The file appears once it is durable, and not before. To resume an interrupted upload, run the same command again. With -r, files that are already stored are skipped; if some files fail, the others are still uploaded.";
+The file appears once it is durable, and not before. To resume an interrupted upload, run the same command again. With -r, files that are already stored are skipped; if some files fail, the others are still uploaded. Hard links within the directory, named pipes, sockets and device nodes are kept.
+
+--overwrite gives the name to a new file, so other hard links keep the old bytes. Standard input gets the owner and the permissions of the file that it replaces.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -37,7 +39,7 @@ pub struct UploadArgs {
     /// File to upload; - reads standard input
     #[arg(short, long, value_name = "PATH", required_unless_present = "recursive")]
     file: Option<PathBuf>,
-    /// Directory to upload with everything below it, except special files and unfinished downloads
+    /// Directory to upload with everything below it, except unfinished downloads
     #[arg(short, long, value_name = "DIR", conflicts_with = "file")]
     recursive: Option<PathBuf>,
     /// Name for the file in the cluster, or for the directory with -r [default: the local base name]
@@ -156,7 +158,7 @@ impl UploadArgs {
         if uploaded.is_ok() {
             progress.finish("uploaded");
         }
-        let (id, bytes) = uploaded.as_ref().map_or((None, None), |file| (Some(file.file), Some(file.size)));
+        let (id, bytes) = uploaded.as_ref().map_or((None, None), |file| (Some(file.inode), Some(file.size)));
         let resumed_bytes = progress.resumed_bytes();
         let result = uploaded.map(|_| Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes });
         let mut lines = JsonLines::default();
@@ -185,6 +187,7 @@ impl UploadArgs {
                      --allow-empty",
                 ));
             }
+            // The request has no mode and no owner, so the cluster keeps those of a replaced file.
             let uploaded = client.upload(source, UploadRequest { progress, ..request }).await;
             client.close().await;
             return uploaded.map_err(|error| explain(error, &name));
@@ -204,7 +207,7 @@ impl UploadArgs {
                 Err(match same {
                     Ok(Some(file)) => {
                         let what = if self.checksum { "bytes" } else { "size and modification time" };
-                        failure.hint(format_args!("it is already uploaded: file {} has the same {what}", file.file))
+                        failure.hint(format_args!("it is already uploaded: inode {} has the same {what}", file.inode))
                     }
                     _ => failure,
                 })
@@ -243,16 +246,18 @@ struct LocalFile<'a> {
 async fn find_same(world: &World, client: &Client, local: &LocalFile<'_>) -> Result<Option<FileInfo>, Failure> {
     let LocalFile { request, size, path, links } = *local;
     let Some(size) = size else { return Ok(None) };
-    let file = match client.tree().stat(FileTarget::Name(request.name.clone())).await {
+    let file = match client.tree().stat(request.name.clone()).await {
         Ok(file) => file,
         Err(ClientError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
     let (stored, wanted) = (file.attributes.mode, request.attributes.mode);
+    // An empty file has no chunks, so the cluster does not keep its chunk size.
     let is_stored_differently = stored.is_some() && stored != wanted
-        || file.chunk_size != request.chunk_size
+        || size > 0 && file.chunk_size != request.chunk_size
         || request.replication.is_some_and(|replication| replication != file.replication);
-    if file.size != size || file.attributes.is_link || request.replace != Replace::Never && is_stored_differently {
+    let is_regular = file.attributes.file_type == FileType::Regular;
+    if file.size != size || !is_regular || request.replace != Replace::Never && is_stored_differently {
         return Ok(None);
     }
     let is_same = if request.resume == Resume::AnyTime {

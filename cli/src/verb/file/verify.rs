@@ -14,7 +14,6 @@ use dfs_client::{AffectedFile, Client, CopyCounts, Progress, Verification, Verif
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::FileTarget;
 use serde_json::{Value, json};
 use std::pin::pin;
 use std::time::Duration;
@@ -90,7 +89,7 @@ impl VerifyArgs {
         let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
         let mut work = pin!(async {
             let Some(name) = name else { return client.verify_all(prefix, results).await };
-            let file = client.tree().stat(FileTarget::Name(name.clone())).await?;
+            let file = client.tree().stat(name.clone()).await?;
             progress.started(Some(file.size));
             client.verify(&file, results).await
         });
@@ -195,10 +194,10 @@ fn report_json(report: &VerificationReport, error: Option<&Failure>) -> Value {
     let node = |(node, copies): (&NodeId, &CopyCounts)| {
         merged(json!({ "name": NodeName::storage(*node).to_string() }), counts(copies))
     };
-    let file = |AffectedFile { name, file, problems }: &AffectedFile| {
+    let file = |AffectedFile { name, revision, problems }: &AffectedFile| {
         json!({
             "name": name.as_str(),
-            "id": file.0,
+            "id": revision.inode.0,
             "damaged": problems.damaged,
             "missing": problems.missing,
             "not_checked": problems.unchecked,
@@ -227,7 +226,7 @@ mod tests {
     use super::*;
     use crate::view::json::tests::assert_documented;
     use dfs_client::CopyProblems;
-    use dfs_core::id::{FileId, NodeId};
+    use dfs_core::id::NodeId;
 
     fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
         VerificationReport { nodes: [(NodeId(1), copies)].into(), lost_chunks, ..VerificationReport::default() }
@@ -249,7 +248,7 @@ mod tests {
     fn a_report_names_nodes_and_files() {
         let copies = CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
         let problems = CopyProblems { damaged: 1, ..CopyProblems::default() };
-        let file = AffectedFile { name: FileName::new("a/b").unwrap(), file: FileId(7), problems };
+        let file = AffectedFile { name: FileName::new("a/b").unwrap(), revision: "7@230".parse().unwrap(), problems };
         let affected = vec![file; FILES_SHOWN_MAX + 1];
         let report = VerificationReport {
             files: 30,

@@ -20,7 +20,7 @@ fn node(id: u64) -> NodeAddress {
 
 fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
     GroupPlacement {
-        blob: BlobId { file: FileId(1), random: 3 },
+        blob: BlobId { number: BlobNumber(1), random: 3 },
         group: GroupIndex(group),
         epoch: Epoch(epoch),
         chunk_size: ChunkSize::default(),
@@ -32,7 +32,7 @@ fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
 }
 
 fn plan(chunks_total: Option<u64>, parallel: usize) -> UploadPlan {
-    let mut plan = UploadPlan::new(FileId(1), UploadNonce(2), chunks_total, parallel, PATIENCE, Arc::default());
+    let mut plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), chunks_total, parallel, PATIENCE, Arc::default());
     plan.handle_placed(placement(0, 1, &[1, 2, 3])).unwrap();
     plan
 }
@@ -225,7 +225,7 @@ async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_cannot_be_is_not_believed() {
-    let mut fresh = UploadPlan::new(FileId(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
+    let mut fresh = UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
     assert!(fresh.handle_placed(placement(0, 1, &[1])).is_err());
     assert!(plan(None, 4).handle_placed(placement(0, 1, &[1, 2, 3])).is_err());
 }
@@ -235,7 +235,7 @@ async fn a_placement_that_cannot_be_is_not_believed() {
 fn resume(resume_state: ResumeState, total: u32) -> [Vec<(u32, Epoch)>; 2] {
     let resume_state = Arc::new(resume_state);
     let mut plan =
-        UploadPlan::new(FileId(1), UploadNonce(2), Some(total.into()), 4, PATIENCE, Arc::clone(&resume_state));
+        UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(total.into()), 4, PATIENCE, Arc::clone(&resume_state));
     let (mut asked, mut sent) = (Vec::new(), Vec::new());
     for index in (0..total).map(ChunkIndex) {
         if resume_state.has(index) {
@@ -288,7 +288,7 @@ async fn an_upload_that_is_all_there_asks_for_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
     let resume_state = Arc::new(ResumeState::of(2, &[]));
-    let mut plan = UploadPlan::new(FileId(1), UploadNonce(2), Some(32), 4, PATIENCE, resume_state);
+    let mut plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(32), 4, PATIENCE, resume_state);
     for index in (0..32).map(ChunkIndex) {
         if [5, 6].contains(&index.0) {
             plan.handle_differs(index, Epoch(3));

@@ -1,6 +1,6 @@
 //! The parts of keys. Encoded keys have the same order as their values.
 
-use crate::id::{DirectoryId, FileId, GroupIndex, NodeId, RequestId, UploadNonce};
+use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, UploadNonce};
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
@@ -86,14 +86,15 @@ macro_rules! ids {
     };
 }
 
-ids!(FileId(u64), DirectoryId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(u64), GroupIndex(u32));
-ids!(RequestId(u128), UploadNonce(u128));
+ids!(BlobNumber(u64), InodeId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(u64), GroupIndex(u32));
+ids!(CommitNumber(u64), RequestId(u128), UploadNonce(u128));
 
 stored_as! {
     u32: u64, |number| (*number).into(), |number| number.try_into().ok();
     bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);
-    Reverse<FileId>: u64, |file| !file.0.0, |number| Some(Reverse(FileId(!number)));
-    Reverse<ClusterTime>: u64, |time| !time.0.0, |number| Some(Reverse(ClusterTime(!number)));
+    Reverse<u64>: u64, |number| !number.0, |number| Some(Reverse(!number));
+    Reverse<InodeId>: u64, |inode| !inode.0.0, |number| Some(Reverse(InodeId(!number)));
+    Reverse<CommitNumber>: u64, |commit| !commit.0.0, |number| Some(Reverse(CommitNumber(!number)));
 }
 
 macro_rules! tuples {

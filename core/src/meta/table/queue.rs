@@ -1,8 +1,8 @@
 //! Tables whose rows are added at the end and removed at the front.
 
+use super::error::{DamagedRecord, StateError};
+use super::view::{StateOverlay, StateReader};
 use super::{Record, Table};
-use crate::meta::error::{DamagedRecord, StateError};
-use crate::meta::view::{StateOverlay, StateReader};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 

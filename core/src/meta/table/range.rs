@@ -1,8 +1,8 @@
 //! Reads consecutive rows of a table: one page, or in batches.
 
+use super::error::StateError;
+use super::view::{Pairs, StateReader};
 use super::{Key, Record, Table};
-use crate::meta::error::StateError;
-use crate::meta::view::{Pairs, StateReader};
 use std::ops::{Bound, RangeBounds};
 
 /// Number of rows that a scan reads in its first batch. The batches double in size up to [`BATCH_MAX`].

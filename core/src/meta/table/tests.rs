@@ -1,15 +1,22 @@
 //! Tests keys, versions, ranges and queues.
 
 use super::*;
-use crate::id::FileId;
+use crate::id::InodeId;
 use crate::meta::tests::Memory;
 use proptest::prelude::*;
 use serde::Deserialize;
 use std::cmp::Reverse;
 
-const NUMBERS: Table<u64, FileId> = Table::new(2, "numbers");
-const NEIGHBOURS: [Table<u64, FileId>; 2] = [Table::new(1, "before"), Table::new(3, "after")];
-const QUEUE: Queue<FileId> = Queue::new(NUMBERS, Table::new(9, "bounds"));
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Number(u64);
+
+impl Record for Number {
+    const VERSION: u8 = 1;
+}
+
+const NUMBERS: Table<u64, Number> = Table::new(2, "numbers");
+const NEIGHBOURS: [Table<u64, Number>; 2] = [Table::new(1, "before"), Table::new(3, "after")];
+const QUEUE: Queue<Number> = Queue::new(NUMBERS, Table::new(9, "bounds"));
 
 fn change(memory: &mut Memory, change: impl FnOnce(&mut StateOverlay<'_>)) {
     let mut state = StateOverlay::new(memory);
@@ -20,16 +27,16 @@ fn change(memory: &mut Memory, change: impl FnOnce(&mut StateOverlay<'_>)) {
 fn filled() -> Memory {
     let mut memory = Memory::default();
     for table in NEIGHBOURS.into_iter().chain([NUMBERS]) {
-        change(&mut memory, |state| (0..1002).for_each(|number| table.put(state, number, &FileId(number))));
+        change(&mut memory, |state| (0..1002).for_each(|number| table.put(state, number, &Number(number))));
     }
     memory
 }
 
-type MixedKey = (String, u64, Reverse<FileId>, (bool, u128));
+type MixedKey = (String, u64, Reverse<InodeId>, (bool, u128));
 
 fn mixed_keys() -> impl Strategy<Value = MixedKey> {
     let number = || (any::<u64>(), 0..64_u32).prop_map(|(number, shift)| number >> shift);
-    ("[a/é]{0,2}", number(), number().prop_map(|number| Reverse(FileId(number))), any::<(bool, u128)>())
+    ("[a/é]{0,2}", number(), number().prop_map(|number| Reverse(InodeId(number))), any::<(bool, u128)>())
 }
 
 proptest! {
@@ -47,7 +54,7 @@ proptest! {
 #[test]
 fn older_versions_are_converted_and_later_ones_are_refused() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Grown(FileId, bool);
+    struct Grown(Number, bool);
 
     impl Record for Grown {
         const VERSION: u8 = 2;
@@ -57,9 +64,9 @@ fn older_versions_are_converted_and_later_ones_are_refused() {
         }
     }
 
-    assert_eq!(Grown::from_bytes(&FileId(7).to_bytes()), Some(Grown(FileId(7), false)));
-    assert_eq!(Grown::from_bytes(&Grown(FileId(7), true).to_bytes()), Some(Grown(FileId(7), true)));
-    assert_eq!(FileId::from_bytes(&[2, 7]), None);
+    assert_eq!(Grown::from_bytes(&Number(7).to_bytes()), Some(Grown(Number(7), false)));
+    assert_eq!(Grown::from_bytes(&Grown(Number(7), true).to_bytes()), Some(Grown(Number(7), true)));
+    assert_eq!(Number::from_bytes(&[2, 7]), None);
 }
 
 #[test]
@@ -91,13 +98,13 @@ fn a_scan_reads_every_row_of_its_range_once() {
 #[test]
 fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
     let mut memory = Memory::default();
-    change(&mut memory, |state| (0..100).for_each(|number| QUEUE.push_within(state, &FileId(number), 3).unwrap()));
+    change(&mut memory, |state| (0..100).for_each(|number| QUEUE.push_within(state, &Number(number), 3).unwrap()));
     change(&mut memory, |state| {
         QUEUE.pop(state, 97).unwrap();
         QUEUE.skip_to(state, 500).unwrap();
-        QUEUE.push(state, &FileId(500)).unwrap();
+        QUEUE.push(state, &Number(500)).unwrap();
     });
     memory.touched.set(0);
-    assert_eq!(QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(), [98, 99, 500].map(|number| (number, FileId(number))));
+    assert_eq!(QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(), [98, 99, 500].map(|number| (number, Number(number))));
     assert_eq!(memory.touched.get(), 4, "the bounds and three rows");
 }

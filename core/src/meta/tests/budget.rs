@@ -4,37 +4,40 @@ use super::*;
 use crate::limit::{CHUNK_BYTES_DEFAULT, COMPONENT_BYTES_MAX};
 
 /// The tables that grow with the files.
-const ALL: [u8; 12] = [
+const ALL: [u8; 15] = [
     ENTRIES.number(),
-    DIRECTORIES.number(),
-    FILES.number(),
-    GROUPS.number(),
-    NONCES.number(),
-    PLACED_ON.number(),
+    INODES.number(),
+    LINKS.number(),
     EXTENTS.number(),
-    USES.number(),
-    UNUSED.number(),
+    OLD_VERSIONS.number(),
+    OLD_REVISIONS.number(),
+    TRASH.number(),
     REMOVED.number(),
+    BLOBS.number(),
+    USES.number(),
+    UPLOADS.number(),
+    GROUPS.number(),
+    PLACED_ON.number(),
     FREED.number(),
     REPAIR_NEEDS.number(),
 ];
 
 /// Uploads full groups with three copies. As with a real client, each allocation reports the group before.
-fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u64]) -> FileId {
+fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u64]) -> BlobNumber {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES_DEFAULT).unwrap();
-    let file = machine.create(CreateFile { chunk_size, ..create_request(1, text) }, nodes).unwrap().file;
+    let blob = machine.create(CreateBlob { chunk_size, ..create_request(1, text) }, nodes).unwrap().blob;
     let reports = |group: u32| {
         let chunks = (0..16).map(|slot| chunk(group * 16 + slot, CHUNK_BYTES_DEFAULT, 0, nodes));
         vec![report(group, 1, chunks.collect())]
     };
     for group in 1..groups {
-        let mut request = allocate_request(file, 1, group, 1);
+        let mut request = allocate_request(blob, 1, group, 1);
         request.reports = reports(group - 1);
         machine.allocate(request, nodes).unwrap();
     }
     let size = u64::from(groups) * 16 * u64::from(CHUNK_BYTES_DEFAULT);
-    machine.apply(commit_request(file, 1, size, reports(groups - 1))).unwrap();
-    file
+    machine.commit(finished(blob, 1, size, reports(groups - 1))).unwrap();
+    blob
 }
 
 #[test]
@@ -54,7 +57,7 @@ fn a_chunk_of_a_full_group_costs_at_most_100_bytes() {
 }
 
 #[test]
-fn a_file_costs_at_most_400_bytes_besides_its_name() {
+fn a_file_and_its_directory_cost_at_most_300_bytes_besides_their_names() {
     for (directory, base) in [("", 8), ("one for each ", 8), ("", COMPONENT_BYTES_MAX - 3)] {
         let mut machine = Machine::with_nodes(3);
         let names: Vec<String> = (0..100)
@@ -66,8 +69,37 @@ fn a_file_costs_at_most_400_bytes_besides_its_name() {
         for text in &names {
             machine.upload(text, 1);
         }
-        let besides = machine.bytes_of(&ALL) - names.iter().map(String::len).sum::<usize>();
-        assert!(besides / names.len() <= 400, "{} bytes for a file like {}", besides / names.len(), names[0]);
+        // A name is in its entry and in its inode.
+        let besides = machine.bytes_of(&ALL) - 2 * names.iter().map(String::len).sum::<usize>();
+        assert!(besides / names.len() <= 300, "{} bytes for a file like {}", besides / names.len(), names[0]);
+    }
+}
+
+/// The ids are as long as after a recovery, and the file has what a mount gives it.
+#[test]
+fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
+    const FILES: usize = 100;
+    for is_recovered in [false, true] {
+        let mut machine = Machine::with_nodes(3);
+        if is_recovered {
+            super::recovery::recover(&mut machine, 1_800_000_000);
+        }
+        let first = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start.0 + 100_000;
+        let requests = [REQUESTS.number(), REQUEST_ORDER.number()];
+        let all: Vec<u8> = (0..ENGINE_TABLES).filter(|table| !requests.contains(table)).collect();
+        let (entries, bytes) = (machine.log.len(), machine.bytes_of(&all));
+        let (mode, owner) = (Some(0o644.into()), Some(FileOwner { user: 1000, group: 1000 }));
+        for number in 0..FILES {
+            let blob = super::small_file::small(&machine, BlobNumber(first + number as u64));
+            let blob = SmallBlob { chunk: chunk(0, 4096, 0, &[1, 2, 3]), ..blob };
+            let attributes = AttributeChange { mode, owner, ..AttributeChange::default() };
+            let commit = Commit { attributes, ..whole(&format!("{number:08}"), Expect::Absent, 4096) };
+            machine.once(commit.with_upload(Some(CheckedUpload::Small(Box::new(blob))))).unwrap();
+        }
+        let (each, kept) = ((machine.bytes_of(&all) - bytes) / FILES - 8, machine.bytes_of(&requests) / FILES);
+        println!("a small file takes {each} bytes besides its name, and its result {kept} (recovered: {is_recovered})");
+        assert_eq!(machine.log.len() - entries, FILES);
+        assert!(each <= 400, "{each} bytes");
     }
 }
 
@@ -86,13 +118,14 @@ fn an_upload_of_one_gibibyte_costs_at_most_forty_entries_and_one_of_a_chunk_two(
 #[test]
 fn a_page_of_locations_fits_a_message() {
     let mut machine = Machine::with_nodes(3);
-    let file = upload_groups(&mut machine, "a", 70, &[1, 2, 3]);
-    let groups = machine.locate(file);
+    let blob = upload_groups(&mut machine, "a", 70, &[1, 2, 3]);
+    let groups = machine.locate(blob);
     assert_eq!(groups.len(), 64);
     assert!(wire::encode(&groups).len() < crate::limit::MESSAGE_BYTES_MAX / 2);
-    let request = LocateGroups { file, content: file, first: GroupIndex(64), limit: u32::MAX };
+    let inode = machine.stat("a").unwrap().inode;
+    let request = LocateGroups { inode, blob, first: GroupIndex(64), limit: u32::MAX };
     let rest = locate(&machine.state, &request).unwrap();
     assert_eq!(rest.iter().map(|group| group.group.0).collect::<Vec<_>>(), [64, 65, 66, 67, 68, 69]);
-    let beyond = LocateGroups { file, content: file, first: GroupIndex(u32::MAX), limit: 9 };
+    let beyond = LocateGroups { inode, blob, first: GroupIndex(u32::MAX), limit: 9 };
     assert_eq!(locate(&machine.state, &beyond).unwrap(), vec![]);
 }

@@ -17,13 +17,13 @@ fn all(machine: &Machine, limit: usize) -> Vec<KnownChunk> {
 #[test]
 fn every_chunk_is_listed_with_the_copies_that_count() {
     let mut machine = Machine::with_nodes(3);
-    let first = machine.upload("a", 2).file;
+    let first = machine.upload_blob("a", 2);
     let second = machine.open(1, "b");
     let mut request = allocate_request(second, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(3, CHUNK, 5, &[2, 3]), chunk(4, CHUNK, 5, &[1, 3])])];
     machine.allocate(request, &[1, 2, 3]).unwrap();
-    let held = |file, index: u32, content, holders: &[u64]| KnownChunk {
-        chunk: chunk_id(file, ChunkIndex(index)),
+    let held = |blob, index: u32, content, holders: &[u64]| KnownChunk {
+        chunk: chunk_id(blob, ChunkIndex(index)),
         epoch: Epoch(1),
         checksum: checksum(index, content),
         holders: ids(holders),

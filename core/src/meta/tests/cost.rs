@@ -25,7 +25,7 @@ fn costs_the_same(machine: &mut Machine, items: impl Iterator<Item = u32>, step:
 fn uploads_and_deletes_cost_the_same_after_thousands_of_others() {
     let name = |number| format!("a/b/{number:05}");
     let delete = |machine: &mut Machine, number: u32| {
-        machine.delete(number.into(), by_name(&name(number))).unwrap();
+        machine.delete(number.into(), &name(number)).unwrap();
     };
     for ascending in [true, false] {
         let mut machine = Machine::with_nodes(3);
@@ -49,11 +49,13 @@ fn uploads_and_deletes_cost_the_same_after_thousands_of_others() {
 fn a_name_that_was_often_used_costs_no_more_than_a_new_one() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "a");
+    // The first name makes the root record its length.
+    machine.upload("b", 0);
     costs_the_same(&mut machine, 0..MANY / 10, |machine, number| {
         let found = machine.apply(resume_request(2, "a", 9)).unwrap();
         assert!(matches!(found, FoundUpload::Other(_)), "{found:?}");
         machine.upload("a", 1);
-        machine.delete(number.into(), by_name("a")).unwrap();
+        machine.delete(number.into(), "a").unwrap();
     });
 }
 
@@ -62,10 +64,18 @@ fn freeing_a_file_costs_the_same_after_many_others() {
     let mut machine = Machine::with_nodes(3);
     let free = |machine: &mut Machine, number: u32| {
         machine.upload("a", 1);
-        machine.delete_tried_at(number.into(), by_name("a"), machine.now).unwrap();
+        machine.delete_tried_at(number.into(), "a", machine.now).unwrap();
         machine.now += delete_grace_ms();
         assert_eq!(machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }), Ok(true));
     };
     free(&mut machine, 0);
     costs_the_same(&mut machine, 1..100, free);
+}
+
+#[test]
+fn links_cost_the_same_however_many_a_file_has() {
+    let mut machine = Machine::with_nodes(3);
+    let (file, name) = (machine.upload("original", 1).inode, |number| format!("{number:05}"));
+    costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.link(file, &name(number)).unwrap()));
+    costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.remove(&name(number))));
 }

@@ -1,9 +1,7 @@
 //! Decoders accept what encoders write, and refuse everything else without a panic.
 
-use super::super::group::{GroupRecord, PlacedNode};
-use super::super::record::{DirectoryRecord, EntryTarget};
+use super::super::record::{EntryTarget, GroupRecord, InodePlace, InodeRecord, Link, PlacedNode};
 use super::*;
-use crate::id::DirectoryId;
 use crate::repair::{GroupScan, ScanRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -35,25 +33,30 @@ fn decode_all(bytes: &[u8]) {
 /// A state with a record of every kind.
 fn full_machine() -> Machine {
     let mut machine = Machine::with_nodes(3);
-    machine.open(1, "open/file");
+    machine.open(1, "abandoned");
     machine.upload("d/e/f", 3);
+    super::recovery::recover(&mut machine, 0);
+    machine.leadership = LeadershipId(1);
+    machine.open(2, "open/file");
     machine.upload("g", 1);
-    machine.delete(1, by_name("g")).unwrap();
+    machine.delete(1, "g").unwrap();
     machine.register(3, 4, 3).unwrap();
-    super::receipts::copy(&mut machine, FileId(2), 0, 3, 2);
-    let old = machine.upload("h", 1).file;
-    let new = machine.open_over(2, "h");
-    machine.apply(commit_request(new, 2, 0, vec![])).unwrap();
-    assert!(stat(&machine.state, &FileTarget::Id(old)).is_ok());
+    super::receipts::copy(&mut machine, BlobNumber(2), 0, 3, 1002);
+    let old = machine.upload("h", 1);
+    machine.send(whole("h", Expect::Any, 0)).unwrap();
+    assert!(machine.by_id(old.inode).is_ok());
     machine.upload("i/j", 1);
     machine.rename(3, "i", "k/l").unwrap();
-    machine.upload("m", 1);
-    let (request, first_tried, from, to) = (RequestId(4), ClusterTime(0), by_name("m"), name("copy"));
-    machine.apply(RequestKey { id: request, first_tried }.of(CopyFile { from, to, replace: Replace::Never })).unwrap();
+    let original = machine.upload("m", 1);
+    let copied = machine.send(copy_of(&original, "copy", Expect::Absent)).unwrap();
+    machine.send(write(&copied, 5..9)).unwrap();
+    machine.link(original.inode, "link").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
-    machine.upload("n", 1);
-    machine.delete(5, by_name("n")).unwrap();
+    machine.once(ReserveInodes).unwrap();
+    let file = machine.upload("n", 1);
+    machine.send(rewrite(&file, 5)).unwrap();
+    machine.delete(5, "n").unwrap();
     machine
 }
 
@@ -107,15 +110,23 @@ proptest! {
         pick in any::<prop::sample::Index>(), place in any::<prop::sample::Index>(), byte: u8,
     ) {
         let mut machine = full_machine();
+        let mut files = Vec::from(["d/e/f", "h", "copy", "link"].map(|text| machine.stat(text).unwrap()));
+        files.extend(machine.deleted_files());
         let key = machine.state.pairs.keys().nth(pick.index(machine.state.pairs.len())).unwrap().clone();
         let value = machine.state.pairs.get_mut(&key).unwrap();
         let place = place.index(value.len());
         value[place] = byte;
         let _ = list(&machine.state, &ListFiles { prefix: String::new(), after: None, limit: 10 });
-        for file in 1..5 {
-            let _ = locate(&machine.state, &LocateGroups { file: FileId(file), content: FileId(file), first: GroupIndex(0), limit: 9 });
-            let _ = stat(&machine.state, &FileTarget::Id(FileId(file)));
+        for info in &files {
+            let (inode, revision) = (info.inode, info.revision());
+            let _ = (stat(&machine.state, &FileTarget::Inode(inode)), stat(&machine.state, &FileTarget::Revision(revision)));
+            let listed = list_extents(&machine.state, &ListExtents { revision });
+            for Extent { blob, .. } in listed.into_iter().flat_map(|list| list.extents) {
+                let _ = locate(&machine.state, &LocateGroups { inode, blob, first: GroupIndex(0), limit: 9 });
+            }
         }
+        let request = ListDeleted { prefix: String::new(), whole_name: false, after: None, limit: 10 };
+        let _ = list_deleted(&machine.state, ClusterTime(machine.now), &request);
         for range in [ScanRange::All, ScanRange::OnReplacedStores, ScanRange::OnNode(NodeId(1))] {
             let scan = GroupScan { range, after: None, number: 0 };
             let (places, _) = scan_groups(&machine.state, &scan, 100).unwrap_or_default();
@@ -144,9 +155,9 @@ fn a_record_with_a_byte_too_many_or_too_few_is_damaged() {
 
 #[test]
 fn a_record_of_another_version_is_damaged() {
-    let mut bytes = FileId(1).to_bytes();
+    let mut bytes = ClusterTime(1).to_bytes();
     bytes[0] += 1;
-    assert!(FileId::from_bytes(&bytes).is_none());
+    assert!(ClusterTime::from_bytes(&bytes).is_none());
 }
 
 #[test]
@@ -168,38 +179,29 @@ fn every_pair_of_the_state_belongs_to_a_table() {
         let longer = [key.as_slice(), b"\xff"].concat();
         assert!(inspect::record(&longer, value).is_err(), "{told}");
     }
-    assert_eq!(kinds.len(), 21, "{kinds:?}");
-    assert_eq!(inspect::record(&[tables::ENGINE_TABLES], b"anything"), Ok(None));
-    assert!(inspect::record(&[tables::ENGINE_TABLES - 1], b"anything").is_err());
+    assert_eq!(kinds.len(), 28, "{kinds:?}");
+    assert_eq!(inspect::record(&[ENGINE_TABLES], b"anything"), Ok(None));
+    assert!(inspect::record(&[ENGINE_TABLES - 1], b"anything").is_err());
     assert!(inspect::record(&[], &[]).is_err());
 }
 
 #[test]
 fn the_state_has_no_key_in_the_tables_of_the_raft_engine() {
-    assert!(full_machine().state.pairs.keys().all(|key| key[0] < tables::ENGINE_TABLES));
+    assert!(full_machine().state.pairs.keys().all(|key| key[0] < ENGINE_TABLES));
 }
 
 #[test]
 fn directories_that_contain_each_other_are_an_error() {
     let mut machine = full_machine();
-    let (outer, inner) = (DirectoryId(1), DirectoryId(2));
-    let entry = ENTRIES.encode(&(outer, "e/".to_owned()));
-    assert_eq!(
-        machine.state.pairs.insert(entry, EntryTarget::Directory(outer).to_bytes()),
-        Some(EntryTarget::Directory(inner).to_bytes())
-    );
-    let own = DIRECTORIES.encode(&outer);
-    let record = DirectoryRecord {
-        extended: Default::default(),
-        replication: None,
-        parent: inner,
-        component: "d".to_owned(),
-        longest: 3,
-        entries: 1,
-        kept: None,
-    };
-    machine.state.pairs.insert(own, record.to_bytes());
+    let [outer, inner, file] = ["d", "d/e", "d/e/f"].map(|text| machine.inode(text));
+    let record = INODES.referred(&machine.state, outer).unwrap();
+    let place = InodePlace::Linked { first: Link { directory: inner, component: "d".to_owned() }, count: 1 };
+    machine.tamper(|state| {
+        ENTRIES.put(state, (outer, "e/".to_owned()), &EntryTarget::Directory(outer));
+        INODES.put(state, outer, &InodeRecord { place, ..record });
+    });
     let request = ListFiles { prefix: String::new(), after: None, limit: 10 };
     assert!(list(&machine.state, &request).is_err());
-    assert!(stat(&machine.state, &FileTarget::Id(FileId(2))).is_err());
+    assert!(matches!(stat(&machine.state, &FileTarget::Inode(file)), Err(MetadataError::State(_))));
+    assert!(matches!(show_replication(&machine.state, &by_name("d")), Err(MetadataError::State(_))));
 }

@@ -4,45 +4,42 @@ use super::*;
 
 #[test]
 fn a_created_directory_stays_when_it_is_empty_until_it_is_removed() {
-    let mut machine = Machine::with_nodes(3);
+    let mut machine = Machine::checked();
     machine.make_directory(1, "a/b").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     machine.upload("a/b/c/d", 0);
     assert_eq!(machine.names(), ["a/b/", "a/b/c/d"]);
     assert_eq!(machine.remove_directory(2, "a/b", false), Err(Refusal::DirectoryNotEmpty));
-    machine.delete(3, by_name("a/b/c/d")).unwrap();
+    machine.delete(3, "a/b/c/d").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     assert_eq!(machine.remove_directory(4, "a/b/c", false), Err(Refusal::NotFound));
-    let before = machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]);
+    assert_eq!(machine.rows_of(ENTRIES.number()), 2);
     machine.remove_directory(5, "a/b", false).unwrap();
-    assert!(
-        before > 0 && machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]) == 0,
-        "its parent is removed too"
-    );
+    assert_eq!(machine.rows_of(ENTRIES.number()), 0, "its parent is removed too");
     assert_eq!(machine.remove_directory(6, "a/b", false), Err(Refusal::NotFound));
 }
 
 #[test]
 fn a_directory_can_be_removed_together_with_its_last_entry() {
-    let mut machine = Machine::with_nodes(3);
+    let mut machine = Machine::checked();
     machine.make_directory(1, "a").unwrap();
     machine.make_directory(2, "a/b").unwrap();
     machine.upload("a/c", 0);
     machine.remove_directory(3, "a", true).unwrap();
-    machine.delete(4, by_name("a/c")).unwrap();
+    machine.delete(4, "a/c").unwrap();
     assert_eq!(machine.names(), ["a/b/"]);
     machine.remove_directory(5, "a/b", true).unwrap();
-    assert_eq!(machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]), 0);
+    assert_eq!(machine.rows_of(ENTRIES.number()), 0);
 }
 
 #[test]
 fn names_of_directories_and_files_exclude_each_other() {
-    let mut machine = Machine::with_nodes(3);
+    let mut machine = Machine::checked();
     machine.upload("file", 0);
     assert_eq!(machine.make_directory(1, "file"), Err(Refusal::NameExists));
     assert_eq!(machine.make_directory(2, "file/a"), Err(Refusal::NameConflict));
     machine.make_directory(3, "a").unwrap();
-    let request = CreateFile { size_hint: Some(0), ..create_request(9, "a") };
+    let request = CreateBlob { size_hint: Some(0), ..create_request(9, "a") };
     assert_eq!(machine.create(request, &[]), Err(Refusal::NameConflict));
     assert_eq!(machine.rename(4, "file", "a"), Err(Refusal::NameExists));
     assert_eq!(machine.rename(5, "a", "b/c"), Ok(MovedName::Directory));
@@ -51,7 +48,7 @@ fn names_of_directories_and_files_exclude_each_other() {
 
 #[test]
 fn a_repeated_request_does_not_create_a_directory_again() {
-    let mut machine = Machine::with_nodes(3);
+    let mut machine = Machine::checked();
     machine.make_directory(1, "a").unwrap();
     machine.remove_directory(2, "a", false).unwrap();
     machine.make_directory(1, "a").unwrap();
@@ -60,7 +57,7 @@ fn a_repeated_request_does_not_create_a_directory_again() {
 
 #[test]
 fn the_pages_of_a_listing_have_all_directories() {
-    let mut machine = Machine::with_nodes(3);
+    let mut machine = Machine::checked();
     let names = ["a", "a/b", "a/b/c", "a/d", "a0", "b"];
     for (name, request) in names.iter().zip(1..) {
         machine.make_directory(request, name).unwrap();
@@ -88,14 +85,27 @@ fn the_pages_of_a_listing_have_all_directories() {
         }
     }
     let page = machine.list("a/d/", None, 9);
-    let attributes = Some(WallTime(7).into());
-    assert_eq!(
-        page.entries,
-        [ListEntry::Directory(DirectoryInfo {
-            extended: Default::default(),
-            name: name("a/d"),
-            entries: 0,
-            attributes
-        })]
-    );
+    let expected = DirectoryInfo {
+        inode: machine.inode("a/d"),
+        parent: machine.inode("a"),
+        name: name("a/d"),
+        entries: 0,
+        subdirectories: 0,
+        is_kept: true,
+        attributes: WallTime(7).into(),
+        changed: file_time(0),
+        extended: Default::default(),
+    };
+    assert_eq!(page.entries, [ListEntry::Directory(expected)]);
+    assert_eq!((machine.directory("a").entries, machine.directory("a").subdirectories), (3, 3));
+}
+
+#[test]
+fn an_exclusive_request_is_refused_if_the_directory_exists() {
+    let mut machine = Machine::checked();
+    machine.upload("implicit/a", 0);
+    let mut make =
+        |text| machine.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: true });
+    assert!(make("a").is_ok());
+    assert_eq!([make("a"), make("implicit")], [Err(Refusal::NameExists), Err(Refusal::NameExists)]);
 }

@@ -18,39 +18,39 @@ fn on_hosts(hosts: &[&str]) -> Machine {
     machine
 }
 
-fn commit(machine: &mut Machine, file: FileId, holders: &[u64]) -> Result<(), Refusal> {
+fn commit(machine: &mut Machine, blob: BlobNumber, holders: &[u64]) -> Result<(), Refusal> {
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, holders)])];
-    machine.apply(commit_request(file, 1, CHUNK.into(), reports)).map(drop)
+    machine.commit(finished(blob, 1, CHUNK.into(), reports)).map(drop)
 }
 
 #[test]
 fn a_commit_needs_copies_on_two_hosts() {
     let mut machine = on_hosts(&["a", "a", "b"]);
-    let file = machine.open(1, "f");
-    assert!(commit(&mut machine, file, &[1, 2]).is_err());
-    assert_eq!(commit(&mut machine, file, &[1, 3]), Ok(()));
+    let blob = machine.open(1, "f");
+    assert!(commit(&mut machine, blob, &[1, 2]).is_err());
+    assert_eq!(commit(&mut machine, blob, &[1, 3]), Ok(()));
 }
 
 #[test]
 fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_joined() {
     let mut machine = on_hosts(&["a", "a", "a"]);
-    let file = machine.open(1, "f");
+    let blob = machine.open(1, "f");
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
-    machine.allocate(AllocateGroup { reports, ..allocate_request(file, 1, 0, 1) }, &[1, 2, 3]).unwrap();
-    assert_eq!(commit(&mut machine.clone(), file, &[1, 2, 3]), Ok(()));
+    machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3]).unwrap();
+    assert_eq!(commit(&mut machine.clone(), blob, &[1, 2, 3]), Ok(()));
     join(&mut machine, 4, "b");
-    assert_eq!(commit(&mut machine, file, &[1, 2, 3]), Err(Refusal::CopiesConfined));
-    let request = LocateUpload { file, nonce: UploadNonce(1), first: GroupIndex(0), limit: 1 };
+    assert_eq!(commit(&mut machine, blob, &[1, 2, 3]), Err(Refusal::CopiesConfined));
+    let request = LocateUpload { blob, nonce: UploadNonce(1), first: GroupIndex(0), limit: 1 };
     assert_eq!(locate_upload(&machine.state, &request).unwrap()[0].chunks, []);
 }
 
 #[test]
 fn the_only_copy_on_a_second_host_is_not_deleted() {
     let mut machine = on_hosts(&["a", "b", "a", "a"]);
-    let file = machine.upload("f", 1).file;
-    copy(&mut machine, file, 0, 3, 1);
-    copy(&mut machine, file, 0, 4, 1);
-    let records = vec![InventoryRecord { chunk: chunk_id(file, ChunkIndex(0)), epoch: Epoch(1) }];
+    let blob = machine.upload_blob("f", 1);
+    copy(&mut machine, blob, 0, 3, 1);
+    copy(&mut machine, blob, 0, 4, 1);
+    let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch(1) }];
     let alive = ids(&[1, 3, 4]).into_iter().collect();
     let dropped = machine.apply(UncountCopies { node: NodeId(2), incarnation: Incarnation(1), records, alive });
     assert_eq!(dropped.unwrap().dropped, [0; 0]);
@@ -59,12 +59,7 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
 #[test]
 fn the_last_node_of_a_second_host_cannot_be_drained_but_can_be_removed() {
     let mut machine = on_hosts(&["a", "a", "a", "b"]);
-    let mut set = |request, mode| {
-        machine.apply(
-            RequestKey { id: RequestId(request), first_tried: ClusterTime(0) }
-                .of(SetNodeMode { node: NodeId(4), mode }),
-        )
-    };
+    let mut set = |request, mode| machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(4), mode }));
     assert!(matches!(set(1, NodeMode::Draining), Err(Refusal::DomainNeeded(_))));
     assert_eq!(set(2, NodeMode::Removed), Ok(()));
     assert_eq!(quorum(&machine.state, 3).unwrap(), WriteQuorum::anywhere(2));

@@ -6,27 +6,27 @@ use crate::repair::FileStatus;
 #[test]
 fn the_planner_sees_every_chunk_with_its_length_and_the_copies_that_count() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     machine.now = 7;
     let chunks = vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(1, 9, 0, &[1, 3])];
-    let request = AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(file, 1, 0, 1) };
+    let request = AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 1) };
     machine.allocate(request, &[]).unwrap();
-    let place = (file, GroupIndex(0));
+    let place = (blob, GroupIndex(0));
     let facts = |machine: &Machine| group_facts(&machine.state, &[place]).unwrap().pop().unwrap();
     let open = facts(&machine);
     assert_eq!((open.purpose, open.replication), (FileStatus::Upload { progress: ClusterTime(7) }, 3));
     let length = |facts: &crate::repair::GroupFacts| facts.chunks.iter().map(|it| it.length).collect::<Vec<_>>();
     assert_eq!(length(&open), [CHUNK, 9]);
-    machine.apply(commit_request(file, 1, u64::from(CHUNK) + 9, vec![])).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK) + 9, vec![])).unwrap();
     machine.register(2, 50, 777).unwrap();
     let visible = facts(&machine);
     assert_eq!((visible.purpose, length(&visible)), (FileStatus::Visible, vec![CHUNK, 9]));
     let counts: Vec<_> = visible.chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts)).collect();
     assert_eq!(counts, [(1, true), (2, false)], "node 2 has come with another store");
-    machine.delete(1, by_name("a")).unwrap();
+    machine.delete(1, "a").unwrap();
     assert_eq!(facts(&machine).purpose, FileStatus::Removed);
     machine.now += delete_grace_ms();
     machine.apply(Tick).unwrap();
     assert_eq!(facts(&machine).purpose, FileStatus::Gone);
-    assert_eq!(group_facts(&machine.state, &[(FileId(99), GroupIndex(0))]).unwrap(), []);
+    assert_eq!(group_facts(&machine.state, &[(BlobNumber(99), GroupIndex(0))]).unwrap(), []);
 }

@@ -32,24 +32,24 @@ fn needing(machine: &Machine, need: RecordedNeed) -> Vec<GroupId> {
 /// Uploads a file with one chunk that has copies on these nodes.
 fn upload_on(machine: &mut Machine, text: &str, nodes: &[u64]) -> GroupId {
     let nonce = 1000 + machine.log.len() as u128;
-    let file = machine.create(create_request(nonce, text), nodes).unwrap().file;
+    let blob = machine.create(create_request(nonce, text), nodes).unwrap().blob;
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, nodes)])];
-    machine.apply(commit_request(file, nonce, u64::from(CHUNK), reports)).unwrap();
-    (file, GroupIndex(0))
+    machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)).unwrap();
+    (blob, GroupIndex(0))
 }
 
 /// Records that a node found its copy of the first chunk of a group damaged.
-fn damage(machine: &mut Machine, (file, _): GroupId, node: u64) {
+fn damage(machine: &mut Machine, (blob, _): GroupId, node: u64) {
     let outcome = OrderOutcome::SourceDamaged;
-    record(machine, node, vec![Receipt { outcome, ..verified(file, 0) }]);
+    record(machine, node, vec![Receipt { outcome, ..verified(blob, 0) }]);
 }
 
 #[test]
 fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     let mut machine = Machine::with_nodes(4);
-    let files: Vec<FileId> = (0..5).map(|i| machine.upload(&format!("f{i}"), 1).file).collect();
+    let blobs: Vec<BlobNumber> = (0..5).map(|i| machine.upload_blob(&format!("f{i}"), 1)).collect();
     let open = machine.open(1, "open");
-    let expected: Vec<GroupId> = files.iter().map(|file| (*file, GroupIndex(0))).collect();
+    let expected: Vec<GroupId> = blobs.iter().map(|blob| (*blob, GroupIndex(0))).collect();
     for limit in [1, 2, 5, 100] {
         assert_eq!(scan(&machine, ScanRange::OnNode(NodeId(1)), limit), expected);
     }
@@ -65,12 +65,12 @@ fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
 #[test]
 fn groups_that_a_commit_deletes_leave_the_index() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    machine.allocate(allocate_request(file, 1, 1, 1), &[1, 2, 3]).unwrap();
+    let blob = machine.open(1, "a");
+    machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]).unwrap();
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), reports)).unwrap();
-    assert_eq!(on(&machine, 1), [(file, GroupIndex(0))]);
-    assert_eq!(scan(&machine, ScanRange::All, 10), [(file, GroupIndex(0))]);
+    machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
+    assert_eq!(on(&machine, 1), [(blob, GroupIndex(0))]);
+    assert_eq!(scan(&machine, ScanRange::All, 10), [(blob, GroupIndex(0))]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn groups_with_missing_or_unchecked_copies_are_indexed_until_they_are_repaired()
     record(&mut machine, 2, vec![verified(whole.0, 0)]);
     record(&mut machine, 4, vec![verified(whole.0, 0)]);
     assert_eq!(needing(&machine, RecordedNeed::Checks), []);
-    machine.delete(1, by_name("few")).unwrap();
+    machine.delete(1, "few").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
     assert_eq!(scan(&machine, ScanRange::All, 10), [whole]);
@@ -166,7 +166,7 @@ fn first_search(machine: &Machine, dead: &[u64]) -> (BTreeSet<GroupId>, usize) {
         let (groups, next) = scan_groups(&machine.state, &page, REPAIR_PAGE_MAX).unwrap();
         let facts = group_facts(&machine.state, &groups).unwrap();
         let needy = facts.iter().filter(|facts| assess(facts, &nodes).chunks_below > 0);
-        found.extend(needy.map(|facts| (facts.file, facts.group)));
+        found.extend(needy.map(|facts| (facts.blob, facts.group)));
         schedule.read(&page, next, Duration::ZERO);
         pages += 1;
     }

@@ -62,7 +62,7 @@ fn an_old_copy_changes_nothing_until_it_is_recovered() {
     let stopped = copy.state.pairs.clone();
     copy.now += delete_grace_ms();
     assert_eq!(copy.apply(Tick), Err(Refusal::RecoveryNeeded));
-    assert_eq!(copy.delete(1, by_name("first")), Err(Refusal::RecoveryNeeded));
+    assert_eq!(copy.delete(1, "first"), Err(Refusal::RecoveryNeeded));
     assert_eq!(copy.state.pairs, stopped);
     super::recovery::recover(&mut copy, 1_800_000_000);
     copy.upload("third", 1);

@@ -10,10 +10,10 @@ fn check(machine: &Machine, record: InventoryRecord) -> CheckedInventory {
 }
 
 /// Returns `'-'` for each chunk that can be deleted, `'?'` if its id is unknown, and `'+'` otherwise. A chunk is given by
-/// its file, index and epoch.
-fn judge(machine: &Machine, chunks: &[(FileId, u32, u32)]) -> String {
-    let judge = |(file, index, epoch): &(FileId, u32, u32)| {
-        let record = InventoryRecord { chunk: chunk_id(*file, ChunkIndex(*index)), epoch: Epoch(*epoch) };
+/// its blob, index and epoch.
+fn judge(machine: &Machine, chunks: &[(BlobNumber, u32, u32)]) -> String {
+    let judge = |(blob, index, epoch): &(BlobNumber, u32, u32)| {
+        let record = InventoryRecord { chunk: chunk_id(*blob, ChunkIndex(*index)), epoch: Epoch(*epoch) };
         let checked = check(machine, record);
         match (checked.garbage.len(), checked.unknown.len()) {
             (0, 0) => '+',
@@ -31,16 +31,16 @@ fn chunks_that_no_file_can_use_are_found() {
     let reports = |epoch, chunks: &[u32]| {
         vec![report(0, epoch, chunks.iter().map(|index| chunk(*index, CHUNK, 0, &[2, 3])).collect())]
     };
-    let file = machine.create(create_request(1, "a"), &[1, 2, 3]).unwrap().file;
-    assert_eq!(judge(&machine, &[(file, 0, 1), (file, 0, 2), (file, 16, 1)]), "+++", "they may be reported later");
-    let other = AllocateGroup { reports: reports(1, &[0]), ..allocate_request(file, 1, 0, 2) };
+    let blob = machine.create(create_request(1, "a"), &[1, 2, 3]).unwrap().blob;
+    assert_eq!(judge(&machine, &[(blob, 0, 1), (blob, 0, 2), (blob, 16, 1)]), "+++", "they may be reported later");
+    let other = AllocateGroup { reports: reports(1, &[0]), ..allocate_request(blob, 1, 0, 2) };
     machine.allocate(other, &[2, 3, 4]).unwrap();
-    let stored = [(file, 0, 1), (file, 0, 2), (file, 1, 1), (file, 1, 2), (file, 1, 3)];
+    let stored = [(blob, 0, 1), (blob, 0, 2), (blob, 1, 1), (blob, 1, 2), (blob, 1, 3)];
     assert_eq!(judge(&machine, &stored), "++-++", "only the second chunk of the first epoch is left over");
-    machine.apply(commit_request(file, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
+    machine.commit(finished(blob, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
     assert_eq!(judge(&machine, &stored), "+--+-");
-    assert_eq!(judge(&machine, &[(file, 16, 1), (FileId(file.0 + 1), 0, 1)]), "-?");
-    machine.delete(1, by_name("a")).unwrap();
+    assert_eq!(judge(&machine, &[(blob, 16, 1), (BlobNumber(blob.0 + 1), 0, 1)]), "-?");
+    machine.delete(1, "a").unwrap();
     machine.now += delete_grace_ms();
     machine.apply(ReclaimSpace::default()).unwrap();
     assert_eq!(judge(&machine, &stored), "+++++", "they are listed as freed");
@@ -53,11 +53,11 @@ fn chunks_of_another_history_are_kept() {
     let mut machine = Machine::with_nodes(3);
     let open = machine.open(1, "open");
     let mut lost = machine.clone();
-    let lost = lost.upload("lost", 1).file;
+    let lost = lost.upload_blob("lost", 1);
     super::recovery::recover(&mut machine, 1_800_000_000);
-    let new = machine.upload("new", 1).file;
+    let new = machine.upload_blob("new", 1);
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1), (new, 0, 2)]), "??+-");
-    let other = BlobId { file: new, random: RANDOM - 1 };
+    let other = BlobId { number: new, random: RANDOM - 1 };
     let record = InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
     assert_eq!(check(&machine, record).unknown, [0]);
 

@@ -10,18 +10,15 @@ use std::collections::BTreeSet;
 /// Creates as many of these files as can exist together.
 fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Vec<String>) {
     let mut machine = Machine::with_nodes(0);
-    for (text, nonce) in names.into_iter().zip(1..) {
-        let request = CreateFile { size_hint: Some(0), ..create_request(nonce, text) };
-        if let Ok(created) = machine.create(request, &[]) {
-            machine.apply(commit_request(created.file, nonce, 0, vec![])).unwrap();
-        }
+    for text in names {
+        let _ = machine.once(whole(text, Expect::Absent, 0));
     }
     let names = machine.names();
     (machine, names)
 }
 
 fn level(machine: &Machine, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
-    let request = ListLevel { prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
+    let request = ListLevel { start: InodeId::ROOT, prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
     list_level(&machine.state, &request).unwrap()
 }
 
@@ -99,18 +96,23 @@ fn a_page_of_the_longest_entries_fits_a_message() {
     assert!(wire::encode(&page).len() <= LIST_PAGE_BYTES_MAX);
 }
 
-fn uploads(machine: &Machine, prefix: &str, after: Option<(&str, FileId)>, limit: u32) -> (Vec<(String, u64)>, bool) {
-    let after = after.map(|(text, file)| (name(text), file));
+fn uploads(
+    machine: &Machine,
+    prefix: &str,
+    after: Option<(&str, BlobNumber)>,
+    limit: u32,
+) -> (Vec<(String, u64)>, bool) {
+    let after = after.map(|(text, blob)| (name(text), blob));
     let page = list_uploads(&machine.state, &ListUploads { prefix: prefix.to_owned(), after, limit }).unwrap();
-    (page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.file.0)).collect(), page.more)
+    (page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(), page.more)
 }
 
 #[test]
 fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     let mut machine = Machine::with_nodes(3);
-    let request = CreateFile { size_hint: Some(99), ..create_request(1, "b/c") };
+    let request = CreateBlob { size_hint: Some(99), ..create_request(1, "b/c") };
     machine.now = 1_000;
-    let file = machine.create(request, &[1, 2, 3]).unwrap().file;
+    let blob = machine.create(request, &[1, 2, 3]).unwrap().blob;
     for (nonce, text) in [(2, "a"), (3, "b/c"), (4, "b"), (5, "b/c/d")] {
         machine.open(nonce, text);
     }
@@ -119,12 +121,12 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     let all = [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)].map(|(text, id)| (text.to_owned(), id));
     assert_eq!(uploads(&machine, "", None, 10), (all.to_vec(), false));
     assert_eq!(uploads(&machine, "b/", None, 10), (all[2..].to_vec(), false));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", FileId(3))), 1), (all[3..4].to_vec(), true));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", FileId(1))), 1), (all[4..].to_vec(), false));
+    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1), (all[3..4].to_vec(), true));
+    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1), (all[4..].to_vec(), false));
     assert_eq!(uploads(&machine, "x", None, 10), (vec![], false));
-    let page = ListUploads { prefix: String::new(), after: Some((name("b/c"), FileId(3))), limit: 1 };
+    let page = ListUploads { prefix: String::new(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
     let expected = OpenUpload {
-        file,
+        blob,
         name: name("b/c"),
         chunk_size: ChunkSize::try_from(CHUNK).unwrap(),
         chunks: 0,
@@ -133,7 +135,7 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     };
     assert_eq!(list_uploads(&machine.state, &page).unwrap().uploads, [expected]);
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), reports)).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
     assert_eq!(uploads(&machine, "b/c", None, 1), (all[2..3].to_vec(), true));
 }
 
@@ -146,7 +148,7 @@ fn the_pages_of_open_uploads_have_all_of_them() {
     for limit in [1, 50, 128, 1000] {
         let (mut all, mut after) = (Vec::new(), None::<(String, u64)>);
         loop {
-            let from = after.as_ref().map(|(text, file)| (text.as_str(), FileId(*file)));
+            let from = after.as_ref().map(|(text, blob)| (text.as_str(), BlobNumber(*blob)));
             let (page, more) = uploads(&machine, "f", from, limit);
             all.extend(page);
             after = all.last().cloned();

@@ -9,10 +9,8 @@ use proptest::prelude::*;
 fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Vec<String>) {
     let mut machine = Machine::with_nodes(0);
     let mut taken = Vec::new();
-    for (text, nonce) in names.into_iter().zip(1..) {
-        let request = CreateFile { size_hint: Some(0), ..create_request(nonce, text) };
-        if let Ok(created) = machine.create(request, &[]) {
-            machine.apply(commit_request(created.file, nonce, 0, vec![])).unwrap();
+    for text in names {
+        if machine.once(whole(text, Expect::Absent, 0)).is_ok() {
             taken.push(text.clone());
         }
     }

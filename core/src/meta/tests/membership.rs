@@ -25,7 +25,7 @@ fn a_cluster_is_initialised_once() {
 
 fn change(request: u128, tried: u64, changes: &[&str]) -> Once<ChangeSettings> {
     let changes = changes.iter().map(|text| text.parse().unwrap()).collect();
-    RequestKey { id: RequestId(request), first_tried: ClusterTime(tried) }.of(ChangeSettings { changes })
+    request_key(request, tried).of(ChangeSettings { changes })
 }
 
 fn settings(machine: &Machine) -> ClusterSettings {
@@ -85,9 +85,7 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
 }
 
 fn set_mode(machine: &mut Machine, request: u128, node: u64, mode: NodeMode) -> Result<(), Refusal> {
-    machine.apply(
-        RequestKey { id: RequestId(request), first_tried: ClusterTime(0) }.of(SetNodeMode { node: NodeId(node), mode }),
-    )
+    machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(node), mode }))
 }
 
 #[test]
@@ -107,8 +105,8 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
 #[test]
 fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
-    let holds = |machine: &Machine| machine.locate(file)[0].holders.iter().any(|holder| holder.node == NodeId(1));
+    let blob = machine.upload_blob("a", 1);
+    let holds = |machine: &Machine| machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1));
     let before = StorageNodes::read(&machine.state).unwrap();
     assert!(holds(&machine));
     set_mode(&mut machine, 1, 1, NodeMode::Removed).unwrap();
@@ -135,7 +133,7 @@ fn only_the_newest_events_are_kept() {
 #[test]
 fn a_change_of_the_raft_members_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
-    let request = RequestKey { id: RequestId(1), first_tried: ClusterTime(0) };
+    let request = request_key(1, 0);
     assert_eq!(query(was_executed(&machine.state, request)), Ok(false));
     machine.apply(request.of(RecordRequest)).unwrap();
     assert_eq!(query(was_executed(&machine.state, request)), Ok(true));

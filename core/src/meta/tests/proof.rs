@@ -6,9 +6,9 @@ use crate::token::CopyProof;
 use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
 
 /// Returns the proof of a node for a chunk with content 0. The store of each node has the same number as the node.
-fn proof(node: u64, file: FileId, index: u32) -> CopyProof {
+fn proof(node: u64, blob: BlobNumber, index: u32) -> CopyProof {
     let key = SECRET.key(NodeId(node), StoreId(node.into()));
-    key.prove(chunk_id(file, ChunkIndex(index)), Epoch(1), checksum(index, 0))
+    key.prove(chunk_id(blob, ChunkIndex(index)), Epoch(1), checksum(index, 0))
 }
 
 fn nodes(machine: &Machine) -> StorageNodes {
@@ -18,19 +18,19 @@ fn nodes(machine: &Machine) -> StorageNodes {
 #[test]
 fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     let reported = |machine: &Machine, epoch, proofs: Vec<CopyProof>| {
         let chunk = ChunkReport { proofs, ..chunk(3, CHUNK, 0, &[1, 2]) };
-        query(check_reports(&machine.state, &nodes(machine), file, vec![report(0, epoch, vec![chunk])]))
+        query(check_reports(&machine.state, &nodes(machine), blob, vec![report(0, epoch, vec![chunk])]))
     };
-    let good = vec![proof(1, file, 3), proof(2, file, 3)];
+    let good = vec![proof(1, blob, 3), proof(2, blob, 3)];
     let checked = reported(&machine, 1, good.clone()).unwrap();
     assert_eq!(checked, [report(0, 1, vec![chunk(3, CHUNK, 0, &[1, 2])])], "the log needs no proofs");
     for (why, wrong) in [
         ("no proofs", vec![]),
         ("one proof", vec![good[0]]),
         ("the order of the nodes", vec![good[1], good[0]]),
-        ("another chunk", vec![good[0], proof(2, file, 4)]),
+        ("another chunk", vec![good[0], proof(2, blob, 4)]),
         ("an invented proof", vec![good[0], CopyProof::default()]),
     ] {
         assert_eq!(reported(&machine, 1, wrong), Err(Refusal::BadReport), "{why}");
@@ -43,15 +43,15 @@ fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
 #[test]
 fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
+    let blob = machine.upload_blob("a", 1);
     let late = |holders: &[u64]| LateReport {
-        chunk: chunk_id(file, ChunkIndex(0)),
+        chunk: chunk_id(blob, ChunkIndex(0)),
         epoch: Epoch(1),
         length: CHUNK,
         checksum: checksum(0, 0),
         holders: ids(holders),
     };
-    let proofs = |nodes: &[u64]| nodes.iter().map(|node| proof(*node, file, 0)).collect::<Vec<_>>();
+    let proofs = |nodes: &[u64]| nodes.iter().map(|node| proof(*node, blob, 0)).collect::<Vec<_>>();
     let reports = vec![
         (late(&[1, 3]), proofs(&[1, 3])),
         (late(&[1, 3]), proofs(&[1, 2])),
@@ -64,41 +64,41 @@ fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
 #[test]
 fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
-    let made = made(file, 0, 3, 1, None);
+    let blob = machine.upload_blob("a", 1);
+    let made = made(blob, 0, 3, 1, None);
     let outcome = |receipt: &Receipt, reporter, proof| {
         let checked =
             confirmed_receipts(&machine.state, &nodes(&machine), NodeId(reporter), vec![(receipt.clone(), proof)]);
         checked.unwrap()[0].outcome
     };
-    assert_eq!(outcome(&made, 1, proof(3, file, 0)), made.outcome);
-    assert_eq!(outcome(&made, 1, proof(1, file, 0)), OrderOutcome::TargetFailed);
+    assert_eq!(outcome(&made, 1, proof(3, blob, 0)), made.outcome);
+    assert_eq!(outcome(&made, 1, proof(1, blob, 0)), OrderOutcome::TargetFailed);
     assert_eq!(outcome(&made, 1, CopyProof::default()), OrderOutcome::TargetFailed);
     assert_eq!(outcome(&made, 3, CopyProof::default()), made.outcome, "the node has found its own copy");
-    assert_eq!(outcome(&verified(file, 0), 1, CopyProof::default()), made.outcome);
+    assert_eq!(outcome(&verified(blob, 0), 1, CopyProof::default()), made.outcome);
 }
 
 #[test]
 fn only_recorded_copies_can_be_missing() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
-    let missing = |file, index, epoch| Receipt {
+    let blob = machine.upload_blob("a", 1);
+    let missing = |blob, index, epoch| Receipt {
         epoch: Epoch(epoch),
-        ..Receipt::of_missing(chunk_id(file, ChunkIndex(index)), Epoch(1))
+        ..Receipt::of_missing(chunk_id(blob, ChunkIndex(index)), Epoch(1))
     };
     let accepted = |machine: &Machine, reporter, receipt| {
         let receipts = vec![(receipt, CopyProof::default())];
         !confirmed_receipts(&machine.state, &nodes(machine), NodeId(reporter), receipts).unwrap().is_empty()
     };
-    assert!(accepted(&machine, 2, missing(file, 0, 1)));
+    assert!(accepted(&machine, 2, missing(blob, 0, 1)));
     for (reporter, receipt) in [
-        (3, missing(file, 0, 1)),
-        (2, missing(file, 1, 1)),
-        (2, missing(file, 0, 2)),
-        (2, missing(FileId(file.0 + 1), 0, 1)),
+        (3, missing(blob, 0, 1)),
+        (2, missing(blob, 1, 1)),
+        (2, missing(blob, 0, 2)),
+        (2, missing(BlobNumber(blob.0 + 1), 0, 1)),
     ] {
         assert!(!accepted(&machine, reporter, receipt.clone()), "{reporter}: {receipt:?}");
     }
-    record(&mut machine, 2, vec![verified(file, 0)]);
-    assert!(!accepted(&machine, 2, missing(file, 0, 1)), "the node has read it back since");
+    record(&mut machine, 2, vec![verified(blob, 0)]);
+    assert!(!accepted(&machine, 2, missing(blob, 0, 1)), "the node has read it back since");
 }

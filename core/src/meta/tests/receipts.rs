@@ -8,7 +8,7 @@ use crate::repair::{BadCopy, RecordedNeed, ScanRange};
 use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 
 /// A receipt of a copy to `target` in `incarnation`, of a chunk in the first group with content 0.
-pub fn made(file: FileId, index: u32, target: u64, incarnation: u64, replaces: Option<u64>) -> Receipt {
+pub fn made(blob: BlobNumber, index: u32, target: u64, incarnation: u64, replaces: Option<u64>) -> Receipt {
     let copy = CopyOrder {
         target: NodeId(target),
         incarnation: Incarnation(incarnation),
@@ -17,11 +17,11 @@ pub fn made(file: FileId, index: u32, target: u64, incarnation: u64, replaces: O
         reason: CopyReason::NodeDead,
     };
     let outcome = OrderOutcome::Done { read_back: checksum(index, 0) };
-    Receipt { copy: Some(copy), outcome, ..verified(file, index) }
+    Receipt { copy: Some(copy), outcome, ..verified(blob, index) }
 }
 
-pub fn verified(file: FileId, index: u32) -> Receipt {
-    let chunk = chunk_id(file, ChunkIndex(index));
+pub fn verified(blob: BlobNumber, index: u32) -> Receipt {
+    let chunk = chunk_id(blob, ChunkIndex(index));
     let outcome = OrderOutcome::Done { read_back: checksum(index, 0) };
     Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch: Epoch(1), copy: None, outcome }
 }
@@ -33,9 +33,9 @@ pub fn record(machine: &mut Machine, reporter: u64, receipts: Vec<Receipt>) {
 }
 
 /// Node 1 reports that it has copied a chunk, and the target that it has verified the copy.
-pub fn copy(machine: &mut Machine, file: FileId, index: u32, target: u64, incarnation: u64) {
-    record(machine, 1, vec![made(file, index, target, incarnation, None)]);
-    record(machine, target, vec![verified(file, index)]);
+pub fn copy(machine: &mut Machine, blob: BlobNumber, index: u32, target: u64, incarnation: u64) {
+    record(machine, 1, vec![made(blob, index, target, incarnation, None)]);
+    record(machine, target, vec![verified(blob, index)]);
 }
 
 fn counters(machine: &Machine) -> Counters {
@@ -43,21 +43,21 @@ fn counters(machine: &Machine) -> Counters {
 }
 
 /// Returns the id of each node with copies, the mask of its chunks, and the mask of its checked chunks.
-pub fn holders(machine: &Machine, file: FileId) -> Vec<(u64, u16, u16)> {
+pub fn holders(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16, u16)> {
     let one = |holder: &crate::wire::metadata::GroupHolder| (holder.node.0, holder.held.0, holder.verified.0);
-    machine.locate(file)[0].holders.iter().map(one).collect()
+    machine.locate(blob)[0].holders.iter().map(one).collect()
 }
 
 #[test]
 fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 2).file;
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0), (2, 0b11, 0)]);
+    let blob = machine.upload_blob("a", 2);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)]);
     machine.now = 5;
-    record(&mut machine, 1, vec![made(file, 1, 4, 1, Some(2))]);
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0b10), (2, 0b01, 0), (4, 0b10, 0)]);
-    record(&mut machine, 1, vec![made(file, 0, 4, 1, Some(2))]);
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0b11), (4, 0b11, 0)], "only its own node can verify a copy");
+    record(&mut machine, 1, vec![made(blob, 1, 4, 1, Some(2))]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0b10), (2, 0b01, 0), (4, 0b10, 0)]);
+    record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (4, 0b11, 0)], "only its own node can verify a copy");
     assert_eq!(scan(&machine, ScanRange::OnNode(NodeId(2)), 9), [], "nothing of it is on node 2 any more");
     let kept = receipts(&machine.state, None, 9).unwrap();
     let read_back = checksum(1, 0);
@@ -69,7 +69,7 @@ fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
             0,
             ReceiptRecord {
                 at: ClusterTime(5),
-                chunk: chunk_id(file, ChunkIndex(1)),
+                chunk: chunk_id(blob, ChunkIndex(1)),
                 epoch: Epoch(1),
                 source: NodeId(1),
                 change
@@ -83,11 +83,11 @@ fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
 #[test]
 fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
-    record(&mut machine, 1, vec![made(file, 0, 4, 1, None)]);
-    let before = machine.locate(file);
-    record(&mut machine, 1, vec![made(file, 0, 4, 1, None), made(file, 0, 4, 1, Some(2))]);
-    assert_eq!(machine.locate(file), before, "three copies are wanted and there: the named one stays");
+    let blob = machine.upload_blob("a", 1);
+    record(&mut machine, 1, vec![made(blob, 0, 4, 1, None)]);
+    let before = machine.locate(blob);
+    record(&mut machine, 1, vec![made(blob, 0, 4, 1, None), made(blob, 0, 4, 1, Some(2))]);
+    assert_eq!(machine.locate(blob), before, "three copies are wanted and there: the named one stays");
     assert_eq!((counters(&machine).copies_made, counters(&machine).receipts_passed_over), (1, 2));
     assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1);
 }
@@ -95,74 +95,74 @@ fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
 #[test]
 fn obsolete_receipts_are_ignored() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
+    let blob = machine.upload_blob("a", 1);
     machine.register(4, 50, 4).unwrap();
     let before = machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
-    let good = made(file, 0, 3, 1, None);
+    let good = made(blob, 0, 3, 1, None);
     let wrong = OrderOutcome::Done { read_back: checksum(0, 7) };
     for (why, receipt) in [
         ("an older epoch", Receipt { epoch: Epoch(9), ..good.clone() }),
         ("other bytes", Receipt { outcome: wrong, ..good.clone() }),
-        ("a target that has started anew since", made(file, 0, 4, 1, None)),
-        ("a target that never was", made(file, 0, 9, 1, None)),
-        ("a chunk that never was", made(file, 5, 3, 1, None)),
-        ("a file that never was", made(FileId(77), 0, 3, 1, None)),
+        ("a target that has started anew since", made(blob, 0, 4, 1, None)),
+        ("a target that never was", made(blob, 0, 9, 1, None)),
+        ("a chunk that never was", made(blob, 5, 3, 1, None)),
+        ("a file that never was", made(BlobNumber(77), 0, 3, 1, None)),
         ("a target that failed", Receipt { outcome: OrderOutcome::TargetFailed, ..good.clone() }),
         ("a target with other bytes", Receipt { outcome: OrderOutcome::TargetConflicts, ..good.clone() }),
         ("a source whose disk fails", Receipt { outcome: OrderOutcome::SourceUnreadable, ..good.clone() }),
     ] {
         let passed_over = counters(&machine).receipts_passed_over;
         record(&mut machine, 1, vec![receipt]);
-        assert_eq!(holders(&machine, file), [(1, 1, 0), (2, 1, 0)], "{why}");
+        assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0)], "{why}");
         assert_eq!(counters(&machine).receipts_passed_over, passed_over + 1, "{why}");
     }
     assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(), before);
     record(&mut machine, 1, vec![good]);
-    assert_eq!(holders(&machine, file), [(1, 1, 1), (2, 1, 0), (3, 1, 0)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 0)]);
 }
 
 #[test]
 fn receipts_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
+    let blob = machine.upload_blob("a", 1);
     machine.register(1, 50, 1).unwrap();
     let told =
         |reporter, receipts| RecordReceipts { reporter: NodeId(reporter), incarnation: Incarnation(1), receipts };
-    assert_eq!(machine.apply(told(1, vec![made(file, 0, 3, 1, None)])), Err(Refusal::StaleIncarnation));
+    assert_eq!(machine.apply(told(1, vec![made(blob, 0, 3, 1, None)])), Err(Refusal::StaleIncarnation));
     assert_eq!(machine.apply(told(9, vec![])), Err(Refusal::StaleIncarnation));
-    let many = vec![made(file, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
+    let many = vec![made(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
     assert_eq!(machine.apply(told(2, many)), Err(Refusal::Malformed));
 }
 
 #[test]
 fn copies_are_verified_until_their_node_restarts() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 2).file;
-    record(&mut machine, 2, vec![verified(file, 0), verified(file, 1)]);
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0), (2, 0b11, 0b11)]);
+    let blob = machine.upload_blob("a", 2);
+    record(&mut machine, 2, vec![verified(blob, 0), verified(blob, 1)]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b11)]);
     machine.register(2, 50, 2).unwrap();
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0), (2, 0b11, 0)], "the copies stay, what was checked lapses");
-    record(&mut machine, 2, vec![verified(file, 1)]);
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0), (2, 0b11, 0b10)]);
-    record(&mut machine, 3, vec![verified(file, 1)]);
-    assert_eq!(holders(&machine, file).len(), 2, "who holds nothing verifies nothing");
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)], "the copies stay, what was checked lapses");
+    record(&mut machine, 2, vec![verified(blob, 1)]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b10)]);
+    record(&mut machine, 3, vec![verified(blob, 1)]);
+    assert_eq!(holders(&machine, blob).len(), 2, "who holds nothing verifies nothing");
     assert_eq!(receipts(&machine.state, None, 9).unwrap(), [], "where the chunk is has not changed");
 }
 
 #[test]
 fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_the_last() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
-    let damaged = |outcome| Receipt { outcome, ..verified(file, 0) };
+    let blob = machine.upload_blob("a", 1);
+    let damaged = |outcome| Receipt { outcome, ..verified(blob, 0) };
     record(&mut machine, 3, vec![damaged(OrderOutcome::SourceDamaged)]);
-    assert_eq!(holders(&machine, file).len(), 2, "it had none");
+    assert_eq!(holders(&machine, blob).len(), 2, "it had none");
     record(&mut machine, 2, vec![damaged(OrderOutcome::SourceDamaged)]);
-    assert_eq!(holders(&machine, file), [(1, 1, 0)]);
-    record(&mut machine, 1, vec![verified(file, 0)]);
-    assert_eq!(holders(&machine, file), [(1, 1, 1)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 0)]);
+    record(&mut machine, 1, vec![verified(blob, 0)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1)]);
     record(&mut machine, 1, vec![damaged(OrderOutcome::SourceMissing)]);
-    assert_eq!(holders(&machine, file), [(1, 0, 0)], "it stays, but does not count");
-    assert_eq!(machine.locate(file)[0].holders[0].bad.0, 1);
+    assert_eq!(holders(&machine, blob), [(1, 0, 0)], "it stays, but does not count");
+    assert_eq!(machine.locate(blob)[0].holders[0].bad.0, 1);
     let kept: Vec<_> = receipts(&machine.state, None, 9).unwrap();
     assert_eq!(kept.iter().map(|(_, it)| &it.change).collect::<Vec<_>>(), [&CopyChange::Damaged, &CopyChange::Missing]);
 }
@@ -170,52 +170,52 @@ fn a_copy_that_its_node_reports_as_damaged_is_removed_or_kept_as_bad_if_it_is_th
 #[test]
 fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
+    let blob = machine.upload_blob("a", 1);
     let copies = |machine: &Machine| {
-        let groups = group_facts(&machine.state, &[(file, GroupIndex(0))]).unwrap();
+        let groups = group_facts(&machine.state, &[(blob, GroupIndex(0))]).unwrap();
         groups[0].chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts, copy.bad)).collect::<Vec<_>>()
     };
-    let found = Receipt::of_damage(chunk_id(file, ChunkIndex(0)), Epoch(1));
+    let found = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
     record(&mut machine, 2, vec![found.clone()]);
     record(&mut machine, 1, vec![found.clone()]);
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
     assert_eq!(scan(&machine, ScanRange::Needing(RecordedNeed::Copies), 9).len(), 1);
-    record(&mut machine, 1, vec![Receipt { outcome: found.outcome, ..verified(file, 0) }, found.clone()]);
+    record(&mut machine, 1, vec![Receipt { outcome: found.outcome, ..verified(blob, 0) }, found.clone()]);
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Checked))]);
     machine.register(1, 50, 1).unwrap();
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Unchecked))]);
-    record(&mut machine, 1, vec![verified(file, 0)]);
+    record(&mut machine, 1, vec![verified(blob, 0)]);
     assert_eq!(copies(&machine), [(1, true, None)]);
     record(&mut machine, 1, vec![found]);
-    record(&mut machine, 2, vec![made(file, 0, 2, 1, None)]);
+    record(&mut machine, 2, vec![made(blob, 0, 2, 1, None)]);
     assert_eq!(copies(&machine), [(2, true, None)], "a better copy takes its place");
 }
 
 #[test]
 fn a_node_that_lost_its_store_can_get_its_copy_back() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 2).file;
+    let blob = machine.upload_blob("a", 2);
     machine.register(2, 51, 777).unwrap();
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0)]);
-    record(&mut machine, 1, vec![made(file, 0, 2, 2, Some(2)), made(file, 1, 3, 1, Some(2))]);
-    assert_eq!(holders(&machine, file), [(1, 0b11, 0b11), (2, 0b01, 0), (3, 0b10, 0)]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0)]);
+    record(&mut machine, 1, vec![made(blob, 0, 2, 2, Some(2)), made(blob, 1, 3, 1, Some(2))]);
+    assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (2, 0b01, 0), (3, 0b10, 0)]);
 }
 
 #[test]
 fn copies_that_replace_each_other_both_count() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
-    copy(&mut machine, file, 0, 3, 1);
+    let blob = machine.upload_blob("a", 1);
+    copy(&mut machine, blob, 0, 3, 1);
     machine.register(2, 51, 777).unwrap();
     machine.register(3, 51, 778).unwrap();
-    assert_eq!(holders(&machine, file), [(1, 1, 1)], "both stores went");
+    assert_eq!(holders(&machine, blob), [(1, 1, 1)], "both stores went");
     let crossed = |target, replaced| {
-        let made = made(file, 0, target, 2, Some(replaced));
+        let made = made(blob, 0, target, 2, Some(replaced));
         let copy = made.copy.map(|copy| CopyOrder { reason: CopyReason::StoreLost, ..copy });
         Receipt { copy, ..made }
     };
     record(&mut machine, 1, vec![crossed(3, 2), crossed(2, 3)]);
-    assert_eq!(holders(&machine, file), [(1, 1, 1), (3, 1, 0), (2, 1, 0)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 0), (2, 1, 0)]);
     let replaced = |receipt: &ReceiptRecord| match receipt.change {
         CopyChange::Made { replaced, .. } => replaced,
         _ => panic!("{receipt:?}"),
@@ -227,11 +227,11 @@ fn copies_that_replace_each_other_both_count() {
 #[test]
 fn the_newest_receipts_are_kept() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
-    record(&mut machine, 1, vec![made(file, 0, 3, 1, None)]);
+    let blob = machine.upload_blob("a", 1);
+    record(&mut machine, 1, vec![made(blob, 0, 3, 1, None)]);
     machine.tamper(|state| RECEIPTS.skip_to(state, RECEIPTS_KEPT_MAX).unwrap());
     assert!(RECEIPTS.referred(&machine.state, 0).is_ok());
-    record(&mut machine, 1, vec![made(file, 0, 4, 1, Some(2))]);
+    record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
     assert!(RECEIPTS.referred(&machine.state, 0).is_err());
     let numbers: Vec<u64> = receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [RECEIPTS_KEPT_MAX]);
@@ -239,7 +239,7 @@ fn the_newest_receipts_are_kept() {
 
 #[test]
 fn an_entry_full_of_receipts_fits_the_log() {
-    let receipt = made(FileId(u64::MAX), 15, u64::MAX, u64::MAX, Some(u64::MAX));
+    let receipt = made(BlobNumber(u64::MAX), 15, u64::MAX, u64::MAX, Some(u64::MAX));
     let mark = OrderMark { term: u64::MAX, index: u64::MAX };
     let receipt = Receipt { mark, epoch: Epoch(u32::MAX), ..receipt };
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];

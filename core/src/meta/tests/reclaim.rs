@@ -1,6 +1,5 @@
 //! Space that deleted files and expired uploads used.
 
-use super::extent::{UNIT, copy, extents, upload};
 use super::*;
 use crate::limit::{
     DELETE_GRACE_MIN_MS, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
@@ -8,14 +7,17 @@ use crate::limit::{
 use proptest::prelude::*;
 
 /// The tables with the content of files.
-const CONTENT: [u8; 8] = [
-    FILES.number(),
+const CONTENT: [u8; 11] = [
+    BLOBS.number(),
     GROUPS.number(),
-    NONCES.number(),
+    UPLOADS.number(),
     PLACED_ON.number(),
     EXTENTS.number(),
     USES.number(),
-    UNUSED.number(),
+    LINKS.number(),
+    OLD_VERSIONS.number(),
+    OLD_REVISIONS.number(),
+    TRASH.number(),
     REMOVED.number(),
 ];
 
@@ -31,28 +33,28 @@ fn reclaim(machine: &mut Machine, deleted_before: u64) -> usize {
     (0..).take_while(|_| reclaim_once(machine, deleted_before)).count()
 }
 
-fn freed(machine: &Machine) -> Vec<FileId> {
+fn freed(machine: &Machine) -> Vec<BlobNumber> {
     let end = counters(&machine.state).unwrap().next_deletable;
     let page = freed_blobs(&machine.state, 0, end).unwrap();
     assert_eq!(page.next, end);
-    page.blobs.iter().map(|blob| blob.file).collect()
+    page.blobs.iter().map(|blob| blob.number).collect()
 }
 
 #[test]
 fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     let mut machine = Machine::with_nodes(3);
     let empty = machine.state.pairs.clone();
-    let file = machine.upload("a", 3).file;
-    let kept = machine.upload("b", 1).file;
-    machine.delete(1, by_name("a")).unwrap();
+    let FileInfo { inode, blob: Some(blob), .. } = machine.upload("a", 3) else { panic!("one blob") };
+    let kept = machine.upload_blob("b", 1);
+    machine.delete(1, "a").unwrap();
     assert_eq!(counters(&machine.state).unwrap().removed_bytes, 3 * u64::from(CHUNK));
     machine.now += delete_grace_ms() - 1;
     assert_eq!(reclaim(&mut machine, 0), 0);
-    assert!(stat(&machine.state, &FileTarget::Id(file)).is_ok());
+    assert!(machine.by_id(inode).is_ok());
     machine.now += 1;
     assert_eq!(reclaim(&mut machine, 0), 1);
-    assert!(stat(&machine.state, &FileTarget::Id(file)).is_err());
-    assert_eq!(freed(&machine), [file]);
+    assert!(machine.by_id(inode).is_err());
+    assert_eq!(freed(&machine), [blob]);
     assert_eq!(counters(&machine.state).unwrap().freed_bytes, 3 * u64::from(CHUNK));
     assert_eq!([0, 1].map(|from| listed_bytes(&machine.state, from).unwrap()), [3 * u64::from(CHUNK), 0]);
     assert_eq!(freed_blobs(&machine.state, 0, 0).unwrap().blobs, [], "no backup has it yet");
@@ -60,7 +62,7 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     assert_eq!(reclaim(&mut machine, 1), 1);
     let totals = counters(&machine.state).unwrap();
     assert_eq!((totals.removed_bytes, totals.freed_bytes), (0, 0));
-    machine.delete(2, by_name("b")).unwrap();
+    machine.delete(2, "b").unwrap();
     machine.now += delete_grace_ms();
     reclaim(&mut machine, 0);
     assert_eq!(freed(&machine), [kept]);
@@ -68,6 +70,7 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     machine.state.pairs.retain(|own, _| {
         ![REQUESTS.number(), REQUEST_ORDER.number(), QUEUE_BOUNDS.number()].contains(&own[0])
             && own[..] != COUNTERS.encode(&())
+            && own[..] != INODES.encode(&InodeId::ROOT)
     });
     assert!(
         machine.state.pairs.keys().eq(empty.keys().filter(|own| own[..] != COUNTERS.encode(&()))),
@@ -78,19 +81,19 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
 #[test]
 fn deleted_files_are_freed_early_if_there_is_little_space() {
     let mut machine = Machine::with_nodes(3);
-    let files = ["a", "b"].map(|name| machine.upload(name, 1).file);
-    machine.delete(1, by_name("a")).unwrap();
+    let blobs = ["a", "b"].map(|name| machine.upload_blob(name, 1));
+    machine.delete(1, "a").unwrap();
     machine.now += 1;
-    machine.delete(2, by_name("b")).unwrap();
+    machine.delete(2, "b").unwrap();
     machine.now += DELETE_GRACE_MIN_MS - 1;
     let command = ReclaimSpace { is_short: true, ..ReclaimSpace::default() };
     assert_eq!(reclaim(&mut machine, 0), 0);
     assert_eq!(machine.apply(command.clone()), Ok(true));
-    assert_eq!(freed(&machine), [files[0]]);
+    assert_eq!(freed(&machine), [blobs[0]]);
     assert_eq!(machine.apply(command.clone()), Ok(false), "the other was deleted later");
     machine.now += 1;
     assert_eq!(machine.apply(command), Ok(true));
-    assert_eq!(freed(&machine), files);
+    assert_eq!(freed(&machine), blobs);
 }
 
 #[test]
@@ -116,17 +119,17 @@ fn uploads_expire_early_if_there_is_little_space() {
 fn large_files_and_many_files_are_freed_in_steps() {
     let mut machine = Machine::with_nodes(3);
     let groups = FREED_GROUPS_PER_ENTRY_MAX + 9;
-    let file = machine.open(1, "large");
+    let blob = machine.open(1, "large");
     for group in 1..groups {
         // Each request reports a chunk of the last group, so that the next group can be placed.
-        let mut request = allocate_request(file, 1, group, 1);
+        let mut request = allocate_request(blob, 1, group, 1);
         request.reports = vec![report(group - 1, 1, vec![chunk(group * 16 - 16, CHUNK, 0, &[1, 2])])];
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
-    let files = FREED_BLOBS_PER_HEARTBEAT_MAX as u128 + 100;
-    for number in 0..files {
+    let blobs = FREED_BLOBS_PER_HEARTBEAT_MAX as u128 + 100;
+    for number in 0..blobs {
         machine.upload("small", 1);
-        machine.delete(number, by_name("small")).unwrap();
+        machine.delete(number, "small").unwrap();
     }
     machine.now += ClusterSettings::default().upload_expiry_ms;
     machine.apply(Tick).unwrap();
@@ -135,12 +138,12 @@ fn large_files_and_many_files_are_freed_in_steps() {
     machine.apply(ReclaimSpace { expired_uploads: expired, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(freed(&machine), [], "its groups are still recorded");
     machine.state.scan_limit_max.set(0);
-    assert!(reclaim(&mut machine, 0) < 20);
+    assert!(reclaim(&mut machine, 0) < 40, "an item and its extent are two of the steps of an entry");
     assert!(machine.state.scan_limit_max.get() <= 512);
     let end = counters(&machine.state).unwrap().next_deletable;
-    assert_eq!(u128::from(end), files + 1);
+    assert_eq!(u128::from(end), blobs + 1);
     let page = freed_blobs(&machine.state, 0, end).unwrap();
-    assert_eq!((page.blobs[0].file, page.blobs.len()), (file, FREED_BLOBS_PER_HEARTBEAT_MAX));
+    assert_eq!((page.blobs[0].number, page.blobs.len()), (blob, FREED_BLOBS_PER_HEARTBEAT_MAX));
     assert!(wire::encode(&page).len() < crate::limit::MESSAGE_BYTES_MAX / 4);
     let last = freed_blobs(&machine.state, page.next, end).unwrap();
     assert_eq!((last.blobs.len(), last.next), (101, end));
@@ -166,8 +169,8 @@ fn an_upload_expires_after_a_time_without_progress() {
     let both = ReclaimSpace { expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(), ..ReclaimSpace::default() };
     assert_eq!(machine.apply(both), Ok(true));
     assert_eq!(freed(&machine), [idle]);
-    assert_eq!(machine.apply(commit_request(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::OutcomeUnknown));
-    assert!(machine.apply(commit_request(busy, 2, CHUNK.into(), reports)).is_ok());
+    assert_eq!(machine.commit(finished(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::UploadGone));
+    assert!(machine.commit(finished(busy, 2, CHUNK.into(), reports)).is_ok());
     assert_eq!(machine.totals()[2], 0);
 }
 
@@ -175,8 +178,8 @@ fn an_upload_expires_after_a_time_without_progress() {
 fn after_a_recovery_the_list_continues_with_other_numbers() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "open");
-    let old = machine.upload("a", 1).file;
-    machine.delete(1, by_name("a")).unwrap();
+    let old = machine.upload_blob("a", 1);
+    machine.delete(1, "a").unwrap();
     machine.now += delete_grace_ms();
     reclaim(&mut machine, 0);
     let before = FREED.bounds(&machine.state).unwrap().next;
@@ -186,44 +189,72 @@ fn after_a_recovery_the_list_continues_with_other_numbers() {
     let next = |machine: &Machine| FREED.bounds(&machine.state).unwrap().next;
     assert!(next(&again) > next(&machine) + 1_000_000, "another recovery from the same copy");
     assert_eq!(freed(&machine), [old], "storage nodes may not have deleted it yet");
-    machine.now = time(&machine.state).unwrap().0;
-    let new = machine.upload("b", 1).file;
-    machine.delete(2, by_name("b")).unwrap();
+    let new = machine.upload_blob("b", 1);
+    machine.delete(2, "b").unwrap();
     machine.now += ClusterSettings::default().upload_expiry_ms;
     reclaim(&mut machine, before);
     assert_eq!(freed(&machine), [new], "the upload that the recovery has closed is kept");
 }
 
+#[test]
+fn a_blob_is_freed_with_its_last_user_whichever_that_is() {
+    for order in [["a", "b", "c"], ["c", "b", "a"], ["b", "a", "c"]] {
+        let mut machine = Machine::checked();
+        let original = machine.upload("a", 1);
+        let copied = machine.send(copy_of(&original, "b", Expect::Absent)).unwrap();
+        machine.send(Commit { size: 1, ..copy_of(&copied, "c", Expect::Absent) }).unwrap();
+        for text in order {
+            assert_eq!(freed(&machine), []);
+            check_readable(&machine, &machine.stat(text).unwrap());
+            machine.remove(text);
+            machine.now += delete_grace_ms();
+            reclaim(&mut machine, 0);
+        }
+        assert_eq!(freed(&machine), [original.blob.unwrap()]);
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Change {
-    Upload(usize, u32),
-    Append(usize, u32),
-    /// Replaces the middle of a file.
-    Splice(usize, u32),
-    Copy(usize, usize),
-    Delete(usize),
-    Wait,
+    Upload(u64),
+    Append(u64),
+    /// Overwrites bytes from the middle of the file.
+    Write(u64),
+    Rewrite(u64),
+    /// Merges the first half of the file.
+    Merge,
+    CopyTo(usize),
+    LinkTo(usize),
+    Copies(u8),
+    Delete,
+    Purge,
+    Wait(u64),
     Reclaim,
 }
 
-fn change() -> impl Strategy<Value = Change> {
-    let (name, units) = (0_usize..3, 0_u32..130);
-    prop_oneof![
-        1 => (name.clone(), units.clone()).prop_map(|(name, units)| Change::Upload(name, units)),
-        2 => (name.clone(), units.clone()).prop_map(|(name, units)| Change::Append(name, units)),
-        2 => (name.clone(), units).prop_map(|(name, units)| Change::Splice(name, units)),
-        2 => (name.clone(), name.clone()).prop_map(|(from, to)| Change::Copy(from, to)),
-        2 => name.prop_map(Change::Delete),
-        1 => Just(Change::Wait),
+fn change() -> impl Strategy<Value = (usize, Change)> {
+    let (name, bytes) = (0_usize..3, 0_u64..130_000);
+    let change = prop_oneof![
+        2 => bytes.clone().prop_map(Change::Upload),
+        2 => bytes.clone().prop_map(Change::Append),
+        2 => bytes.clone().prop_map(|bytes| Change::Write(bytes + 1)),
+        1 => bytes.prop_map(Change::Rewrite),
+        1 => Just(Change::Merge),
+        2 => name.clone().prop_map(Change::CopyTo),
+        1 => name.clone().prop_map(Change::LinkTo),
+        1 => (1_u8..=3).prop_map(Change::Copies),
+        2 => Just(Change::Delete),
+        1 => Just(Change::Purge),
+        1 => prop::sample::select(vec![DELETE_GRACE_MIN_MS, delete_grace_ms() * 2 / 3]).prop_map(Change::Wait),
         2 => Just(Change::Reclaim),
-    ]
+    ];
+    (name, change)
 }
 
 /// Checks that all bytes of a file can be read.
 fn check_readable(machine: &Machine, info: &FileInfo) {
-    for (content, _, _) in extents(machine, info.file).unwrap() {
-        let request = LocateGroups { file: info.file, content, first: GroupIndex(0), limit: 64 };
-        let groups = locate(&machine.state, &request).unwrap();
+    for (blob, _, _) in machine.extents(info.revision()).unwrap() {
+        let groups = machine.locate_in(info.inode, blob).unwrap();
         assert!(!groups.is_empty() && groups.iter().all(|group| !group.chunks.is_empty()));
     }
 }
@@ -232,45 +263,47 @@ proptest! {
     #[test]
     fn content_is_freed_once_and_only_when_no_file_uses_it(changes in proptest::collection::vec(change(), 1..30)) {
         let names = ["a", "b", "c"];
-        let mut machine = Machine::with_nodes(3);
-        let mut uploaded = BTreeSet::new();
-        for change in changes {
-            let next = counters(&machine.state).unwrap().next_file;
-            let mut put = |machine: &mut Machine, name: usize, replace, units| {
-                if upload(machine, names[name], replace, units * UNIT).is_ok() && units > 0 {
-                    uploaded.insert(next);
+        let mut machine = Machine::checked();
+        for (place, change) in changes {
+            let text = names[place];
+            match (change, machine.stat(text)) {
+                (Change::Upload(bytes), _) => drop(machine.send(whole(text, Expect::Any, bytes)).unwrap()),
+                (Change::Append(bytes), _) => drop(machine.send(append(text, bytes)).unwrap()),
+                (Change::Purge, _) => drop(machine.purge(text)),
+                (Change::Wait(milliseconds), _) => machine.wait(milliseconds),
+                (Change::Reclaim, _) => drop(reclaim(&mut machine, 0)),
+                (_, Err(_)) => {}
+                (Change::Write(bytes), Ok(file)) => {
+                    machine.send(write(&file, file.size / 2..file.size / 2 + bytes)).unwrap();
                 }
-            };
-            match change {
-                Change::Upload(name, units) => put(&mut machine, name, Replace::Any, units),
-                Change::Append(name, units) => put(&mut machine, name, Replace::Append, units),
-                Change::Splice(name, units) => {
-                    let Ok(FileInfo { file, size, lineage, .. }) = machine.stat(names[name]) else { continue };
-                    let splice = Splice { version: file, last_edit: lineage.last_edit, offset: size / 3, length: size / 3 };
-                    put(&mut machine, name, Replace::Splice(splice), units);
+                (Change::Rewrite(bytes), Ok(file)) => drop(machine.send(rewrite(&file, bytes)).unwrap()),
+                (Change::Merge, Ok(file)) => drop(machine.send(merge_of(&file, 0..file.size / 2)).unwrap()),
+                (Change::CopyTo(to), Ok(file)) => drop(machine.send(copy_of(&file, names[to], Expect::Any)).unwrap()),
+                (Change::LinkTo(to), Ok(file)) => {
+                    machine.once(MakeLink { inode: file.inode, path: path(names[to]), replaces: true }).unwrap();
                 }
-                Change::Copy(from, to) => drop(copy(&mut machine, by_name(names[from]), names[to], Replace::Any)),
-                Change::Delete(name) => drop(machine.delete(next.0.into(), by_name(names[name]))),
-                Change::Wait => machine.now += delete_grace_ms() * 2 / 3,
-                Change::Reclaim => drop(reclaim(&mut machine, 0)),
+                (Change::Copies(copies), _) => {
+                    machine.once(SetReplication { target: by_name(text), copies: Some(copies) }).unwrap();
+                }
+                (Change::Delete, _) => drop(machine.remove(text)),
             }
             names.iter().filter_map(|name| machine.stat(name).ok()).for_each(|info| check_readable(&machine, &info));
-            let request = ListDeleted { prefix: String::new(), whole_name: false, after: None, limit: 1000 };
-            let deleted = list_deleted(&machine.state, ClusterTime(machine.now), &request).unwrap();
-            deleted.files.iter().for_each(|deleted| check_readable(&machine, &deleted.info));
+            machine.deleted_files().iter().for_each(|info| check_readable(&machine, info));
         }
         for (request, name) in (1_000_000..).zip(names) {
-            let _ = machine.delete(request, by_name(name));
+            let _ = machine.delete(request, name);
         }
         machine.now += delete_grace_ms();
         reclaim(&mut machine, 0);
         prop_assert_eq!(machine.bytes_of(&CONTENT[1..]), 0);
-        let freed = freed(&machine);
-        prop_assert_eq!(freed.len(), uploaded.len());
-        prop_assert_eq!(freed.into_iter().collect::<BTreeSet<_>>(), uploaded);
+        let mut freed = freed(&machine);
+        freed.sort();
+        let uploaded = (1..counters(&machine.state).unwrap().next_blob.0).map(BlobNumber);
+        prop_assert_eq!(freed, uploaded.collect::<Vec<_>>());
         reclaim(&mut machine, u64::MAX);
         let totals = counters(&machine.state).unwrap();
         prop_assert_eq!((totals.freed_bytes, totals.removed_bytes, machine.bytes_of(&[FREED.number()])), (0, 0, 0));
         prop_assert_eq!(machine.bytes_of(&CONTENT), 0);
+        prop_assert!(machine.rows_of(INODES.number()) <= 1, "only the root is left");
     }
 }

@@ -13,6 +13,7 @@ pub fn recover(machine: &mut Machine, at: u64) -> usize {
         machine.state.write(changes);
         steps += 1;
     }
+    machine.now = time(&machine.state).unwrap().0;
     steps
 }
 
@@ -27,24 +28,29 @@ fn ids_are_not_used_again_and_files_stay() {
     assert_eq!(copy.stat("kept").unwrap(), kept);
     assert_eq!(copy.stat("directory/lost"), Err(Refusal::NotFound));
     let next = copy.upload("directory/next", 1);
-    assert!(next.file > lost.file);
+    assert!(next.blob > lost.blob && next.inode > lost.inode && next.commit > lost.commit);
     let (cluster, _) = cluster(&copy.state).unwrap().unwrap();
     assert_eq!(cluster.history.number(), 1_800_000_000);
     let record = CLUSTER.referred(&copy.state, ()).unwrap();
     assert_eq!(record.skipped.len(), 1);
-    assert!(record.skipped[0].contains(&lost.file) && !record.skipped[0].contains(&next.file));
+    assert!(record.skipped[0].contains(&lost.blob.unwrap()) && !record.skipped[0].contains(&next.blob.unwrap()));
     // Another recovery from the same copy a minute later continues with other ids.
     recover(&mut again, 1_800_000_060);
-    assert!(again.upload("next", 1).file.0 > next.file.0 + 1_000_000);
+    let numbers = |info: FileInfo| [info.blob.unwrap().0, info.inode.0, info.commit.0];
+    for (later, earlier) in numbers(again.upload("next", 1)).into_iter().zip(numbers(next)) {
+        assert!(later > earlier + 1_000_000);
+    }
 }
 
 #[test]
 fn an_upload_cannot_continue_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
-    let files: Vec<FileId> = (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
+    let blobs: Vec<BlobNumber> = (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
     assert_eq!(recover(&mut machine, 0), 2);
-    let commit = commit_request(files[0], UploadNonce(0).0, 0, Vec::new());
-    assert_eq!(machine.apply(commit), Err(Refusal::OutcomeUnknown));
+    let commit = finished(blobs[0], UploadNonce(0).0, 0, Vec::new());
+    let early = request_key(1, 0).of(machine.commit_of(commit.clone()));
+    assert_eq!(machine.apply(early), Err(Refusal::OutcomeUnknown), "it may have been executed in the lost history");
+    assert_eq!(machine.commit(commit), Err(Refusal::UploadGone));
     assert_eq!(counters(&machine.state).unwrap().open_uploads, 0);
     machine.upload("open-0", 1);
 }
@@ -52,19 +58,19 @@ fn an_upload_cannot_continue_after_a_recovery() {
 #[test]
 fn a_deleted_file_can_be_restored_for_as_long_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
-    let old = machine.upload("old", 1).file;
-    machine.delete(1, by_name("old")).unwrap();
+    let old = machine.upload("old", 1).inode;
+    machine.delete(1, "old").unwrap();
     machine.now += delete_grace_ms();
-    let file = machine.upload("file", 1).file;
-    machine.delete(2, by_name("file")).unwrap();
+    let file = machine.upload("file", 1).inode;
+    machine.delete(2, "file").unwrap();
     recover(&mut machine, 0);
-    assert!(stat(&machine.state, &FileTarget::Id(old)).is_err());
-    machine.now = time(&machine.state).unwrap().0 + delete_grace_ms() - 1;
+    assert!(machine.by_id(old).is_err());
+    machine.now += delete_grace_ms() - 1;
     machine.apply(Tick).unwrap();
-    assert!(stat(&machine.state, &FileTarget::Id(file)).is_ok());
+    assert!(machine.by_id(file).is_ok());
     machine.now += 1;
     machine.apply(Tick).unwrap();
-    assert!(stat(&machine.state, &FileTarget::Id(file)).is_err());
+    assert!(machine.by_id(file).is_err());
 }
 
 #[test]
@@ -73,23 +79,23 @@ fn a_request_from_before_the_recovery_is_not_executed_again() {
     machine.upload("file", 1);
     let tried = time(&machine.state).unwrap().0 + 60_000;
     recover(&mut machine, 0);
-    assert_eq!(machine.delete_tried_at(1, by_name("file"), tried), Err(Refusal::OutcomeUnknown));
+    assert_eq!(machine.delete_tried_at(1, "file", tried), Err(Refusal::OutcomeUnknown));
     let now = time(&machine.state).unwrap().0;
-    machine.delete_tried_at(2, by_name("file"), now).unwrap();
+    machine.delete_tried_at(2, "file", now).unwrap();
 }
 
 #[test]
 fn no_copy_is_verified_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.upload("a", 1).file;
-    super::receipts::copy(&mut machine, file, 0, 3, 1);
-    assert_eq!(super::receipts::holders(&machine, file), [(1, 1, 1), (2, 1, 0), (3, 1, 1)]);
+    let blob = machine.upload_blob("a", 1);
+    super::receipts::copy(&mut machine, blob, 0, 3, 1);
+    assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 1)]);
     recover(&mut machine, 0);
     for node in 1..=3 {
         // The processes were not restarted.
         machine.register(node, u128::from(node), u128::from(node)).unwrap();
     }
-    assert_eq!(super::receipts::holders(&machine, file), [(1, 1, 0), (2, 1, 0), (3, 1, 0)]);
+    assert_eq!(super::receipts::holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 0)]);
 }
 
 #[test]

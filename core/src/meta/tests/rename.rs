@@ -9,13 +9,14 @@ use proptest::prelude::*;
 fn a_file_gets_another_name_and_keeps_everything_else() {
     let mut machine = Machine::with_nodes(3);
     let before = machine.upload("a/b/c", 2);
-    let groups = machine.locate(before.file);
-    let after = FileInfo { name: name("a/d"), ..before.clone() };
+    let groups = machine.locate(before.blob.unwrap());
+    machine.now = 5;
+    let after = FileInfo { name: name("a/d"), changed: file_time(5), ..before.clone() };
     assert_eq!(machine.rename(1, "a/b/c", "a/d"), Ok(MovedName::File(after.clone())));
     assert_eq!(machine.stat("a/d"), Ok(after.clone()));
-    assert_eq!(query(stat(&machine.state, &FileTarget::Id(before.file))), Ok(after));
+    assert_eq!(machine.by_id(before.inode), Ok(after));
     assert_eq!(machine.stat("a/b/c"), Err(Refusal::NotFound));
-    assert_eq!((machine.names(), machine.locate(before.file)), (vec!["a/d".to_owned()], groups));
+    assert_eq!((machine.names(), machine.locate(before.blob.unwrap())), (vec!["a/d".to_owned()], groups));
     assert_eq!(machine.totals(), [1, before.size, 0, 3]);
     machine.upload("a/b", 0);
     assert_eq!(machine.names(), ["a/b", "a/d"], "the directory went with its last entry");
@@ -36,9 +37,9 @@ fn a_directory_moves_with_its_contents_and_empty_parents_are_deleted() {
     assert_eq!(machine.names(), ["p/q/s/t/1", "p/q/s/t/e/2", "p/q/s/t/e/f/3", "x", "y"]);
     assert_eq!(machine.rename(3, "p/q/s/t", "p/q/t"), Ok(MovedName::Directory));
     for (text, request) in ["p/q/t/1", "p/q/t/e/2", "p/q/t/e/f/3", "x", "y"].into_iter().zip(10..) {
-        machine.delete(request, by_name(text)).unwrap();
+        machine.delete(request, text).unwrap();
     }
-    assert_eq!(machine.bytes_of(&[ENTRIES.number(), DIRECTORIES.number()]), 0, "no name and no directory is left");
+    assert_eq!(machine.rows_of(ENTRIES.number()), 0, "no name and no directory is left");
 }
 
 #[test]
@@ -50,14 +51,7 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
         }
         machine.state.gets.set(0);
         machine.state.scan_limit_max.set(0);
-        let (request, first_tried) = (RequestId(1), ClusterTime(0));
-        let command = RequestKey { id: request, first_tried }.of(MoveName {
-            replaces: false,
-            from: name("a/b"),
-            to: name("c/d"),
-        });
-        let entry = Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command);
-        let change = apply(&machine.state, &entry).unwrap();
+        let change = apply(&machine.state, &machine.entry(request_key(1, 0).of(move_of("a/b", "c/d")))).unwrap();
         change.outcome.unwrap();
         (change.changes.len(), machine.state.gets.get(), machine.state.scan_limit_max.get())
     };
@@ -84,8 +78,10 @@ fn a_refused_move_changes_nothing() {
         ("a", "f", Refusal::NameExists),
         ("a/c", "a", Refusal::NameExists),
         ("a/c/d", "a/c", Refusal::NameExists),
-        ("a", "a/x", Refusal::NameConflict),
-        ("a", "a/c/x", Refusal::NameConflict),
+        ("a", "a/x", Refusal::MoveIntoItself),
+        ("a", "a/c/x", Refusal::MoveIntoItself),
+        ("a", "a/y/z", Refusal::MoveIntoItself),
+        ("a", "a/c", Refusal::MoveIntoItself),
         ("f", "f/x", Refusal::NameConflict),
         ("a", "f/x", Refusal::NameConflict),
         ("f", "a/b/x", Refusal::NameConflict),
@@ -99,45 +95,68 @@ fn a_refused_move_changes_nothing() {
 #[test]
 fn a_repeated_move_is_executed_once() {
     let mut machine = Machine::with_nodes(3);
-    let moved = FileInfo { name: name("b"), ..machine.upload("a", 0) };
-    let command = RequestKey { id: RequestId(1), first_tried: ClusterTime(0) }.of(MoveName {
-        replaces: false,
-        from: name("a"),
-        to: name("b"),
-    });
+    let moved = FileInfo { name: name("b"), changed: file_time(5), ..machine.upload("a", 0) };
+    let command = RequestKey { time: file_time(5), ..request_key(1, 0) }.of(move_of("a", "b"));
     let done = Ok(MovedName::File(moved));
     assert_eq!(machine.apply(command.clone()), done);
     let other = machine.upload("a", 1);
     assert_eq!(machine.apply(command.clone()), done);
     assert_eq!(machine.stat("a"), Ok(other), "what came later under the old name stays");
     // A request id is valid for one request.
-    assert_eq!(machine.delete(1, by_name("a")), Err(Refusal::Malformed));
+    assert_eq!(machine.delete(1, "a"), Err(Refusal::Malformed));
     let change = crate::settings::SettingChange { key: crate::settings::SettingKey::Replication, value: 2 };
-    let request =
-        RequestKey { id: RequestId(1), first_tried: ClusterTime(0) }.of(ChangeSettings { changes: vec![change] });
+    let request = request_key(1, 0).of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
     machine.now = REQUEST_KEPT_MS + 1;
     assert_eq!(machine.apply(command), Err(Refusal::OutcomeUnknown));
 }
 
 #[test]
-fn uploads_keep_their_names_and_their_versions_through_moves() {
-    let mut machine = Machine::with_nodes(3);
+fn uploads_keep_their_names_through_moves() {
+    let mut machine = Machine::checked();
     machine.upload("d/old", 1);
     let (below, over) = (machine.open_over(1, "d/new"), machine.open_over(2, "d/old"));
     machine.rename(1, "d", "e").unwrap();
-    let commit = |machine: &mut Machine, file, nonce| machine.apply(commit_request(file, nonce, 0, vec![]));
-    assert_eq!(commit(&mut machine, below, 1).unwrap().name, name("d/new"));
-    assert_eq!(commit(&mut machine, over, 2).unwrap().file, over, "the name has been freed");
+    let commit = |machine: &mut Machine, blob, nonce| machine.commit(finished(blob, nonce, 0, vec![]));
+    let first = commit(&mut machine, below, 1).unwrap();
+    assert_eq!(first.name, name("d/new"));
+    assert_eq!(commit(&mut machine, over, 2), Err(Refusal::Replaced), "the expected file has another name");
+    let upload = Some(CheckedUpload::Open(finished(over, 2, 0, vec![])));
+    machine.once(whole("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
     assert_eq!(machine.names(), ["d/new", "d/old", "e/old"]);
-    // A repeated commit returns the current name of the file.
     machine.rename(2, "d/new", "f").unwrap();
-    assert_eq!(commit(&mut machine, below, 1).unwrap().name, name("f"));
-    // Another version that was moved to the name is not replaced.
+    assert_eq!(commit(&mut machine, below, 1), Ok(first), "a repeated commit has its first result");
+    // Another file that was moved to the name is not replaced.
     let over = machine.open_over(3, "d/old");
-    machine.delete(3, by_name("d/old")).unwrap();
+    machine.delete(3, "d/old").unwrap();
     machine.rename(4, "e/old", "d/old").unwrap();
     assert_eq!(commit(&mut machine, over, 3), Err(Refusal::Replaced));
+}
+
+#[test]
+fn a_move_replaces_only_its_own_kind() {
+    let mut machine = Machine::checked();
+    let (file, old) = (machine.send(whole("a", Expect::Absent, 100)).unwrap(), machine.upload("d/b", 1));
+    machine.upload("e/c", 0);
+    machine.make_directory(1, "empty").unwrap();
+    let mut replace = |from, to| machine.once(MoveName { replaces: true, ..move_of(from, to) }).map(drop);
+    for (from, to) in [("a", "d"), ("d", "a"), ("a", "empty")] {
+        assert_eq!(replace(from, to), Err(Refusal::NameExists));
+    }
+    assert_eq!([replace("a", "a"), replace("d", "d")], [Ok(()), Ok(())], "nothing changes, as in rename(2)");
+    assert_eq!([replace("d", "e"), replace("a", "d/b")], [Err(Refusal::DirectoryNotEmpty), Ok(())]);
+    assert_eq!(replace("e", "empty"), Ok(()));
+    assert_eq!((machine.inode("d/b"), machine.totals()), (file.inode, [2, 100, 0, 3]));
+    assert_eq!(machine.trash(), ["d/b replaced", "empty/ replaced"]);
+    assert_eq!(machine.by_id(old.inode).unwrap().links, 0);
+}
+
+#[test]
+fn a_name_is_moved_only_if_it_has_the_expected_inode() {
+    let mut machine = Machine::checked();
+    let [a, b] = ["a", "b"].map(|text| machine.upload(text, 0).inode);
+    assert_eq!(machine.once(MoveName { expected: Some(b), ..move_of("a", "c") }), Err(Refusal::NotFound));
+    assert!(machine.once(MoveName { expected: Some(a), ..move_of("a", "c") }).is_ok());
 }
 
 /// A name of components of these lengths.
@@ -165,9 +184,9 @@ fn deleted_names_still_count_for_the_longest_name_of_a_directory() {
     let gone = format!("d/{}", long(&[250, 250, 250]));
     machine.upload(&gone, 0);
     machine.upload("d/short", 0);
-    machine.delete(1, by_name(&gone)).unwrap();
+    machine.delete(1, &gone).unwrap();
     assert_eq!(machine.rename(2, "d", &long(&[250, 100])), Err(Refusal::NameTooLong), "a bound, not a measure");
-    machine.delete(3, by_name("d/short")).unwrap();
+    machine.delete(3, "d/short").unwrap();
     machine.upload("d/short", 0);
     assert_eq!(machine.rename(4, "d", &long(&[250, 100])), Ok(MovedName::Directory), "the directory began anew");
 }
@@ -185,12 +204,8 @@ proptest! {
             parts.iter().map(part).collect::<Vec<_>>().join("/")
         };
         let mut machine = Machine::with_nodes(0);
-        for (parts, nonce) in files.iter().zip(1..) {
-            let Ok(taken) = FileName::new(text(parts)) else { continue };
-            let request = CreateFile { size_hint: Some(0), ..create_request(nonce, taken.as_str()) };
-            if let Ok(created) = machine.create(request, &[]) {
-                machine.apply(commit_request(created.file, nonce, 0, vec![])).unwrap();
-            }
+        for taken in files.iter().filter_map(|parts| FileName::new(text(parts)).ok()) {
+            let _ = machine.once(whole(taken.as_str(), Expect::Absent, 0));
         }
         // The highest possible bound: names that were deleted still count for their directories.
         let mut bound = machine.names().iter().map(String::len).max().unwrap_or(0);
@@ -207,12 +222,14 @@ proptest! {
                     bound += to.len() + 1;
                 }
                 Err(Refusal::NameTooLong) => prop_assert!(to.len() + 1 + bound > NAME_BYTES_MAX),
-                Err(refusal) => prop_assert!(matches!(refusal, Refusal::NameExists | Refusal::NameConflict)),
+                Err(Refusal::NameExists | Refusal::NameConflict | Refusal::MoveIntoItself) => {}
+                Err(refusal) => prop_assert!(false, "{refusal}"),
             }
+            consistency::check(&machine.state);
             // The listing reads every directory, and a query by id walks back to the root.
             for entry in machine.list("", None, 1000).entries {
                 let ListEntry::File(info) = entry else { unreachable!("no directory was created") };
-                prop_assert_eq!(query(stat(&machine.state, &FileTarget::Id(info.file))), Ok(info));
+                prop_assert_eq!(machine.by_id(info.inode), Ok(info));
             }
         }
     }

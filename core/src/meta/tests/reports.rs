@@ -4,29 +4,29 @@ use super::*;
 use crate::limit::REPORTS_PER_HEARTBEAT_MAX;
 use crate::wire::membership::LateReport;
 
-fn hand_in(machine: &mut Machine, file: FileId, reports: Vec<GroupReport>) -> Result<Allocation, Refusal> {
-    let request = AllocateGroup { reports, ..allocate_request(file, 1, 0, 1) };
+fn hand_in(machine: &mut Machine, blob: BlobNumber, reports: Vec<GroupReport>) -> Result<Allocation, Refusal> {
+    let request = AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) };
     machine.allocate(request, &[])
 }
 
-fn late(file: FileId, epoch: u32, chunk: ChunkReport) -> LateReport {
+fn late(blob: BlobNumber, epoch: u32, chunk: ChunkReport) -> LateReport {
     let ChunkReport { index, length, checksum, holders, .. } = chunk;
-    LateReport { chunk: chunk_id(file, index), epoch: Epoch(epoch), length, checksum, holders }
+    LateReport { chunk: chunk_id(blob, index), epoch: Epoch(epoch), length, checksum, holders }
 }
 
 fn record(machine: &mut Machine, reports: Vec<LateReport>) -> Result<(), Refusal> {
     machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports })
 }
 
-fn held(machine: &Machine, file: FileId) -> Vec<(u64, u16)> {
-    machine.locate(file)[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect()
+fn held(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
+    machine.locate(blob)[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect()
 }
 
 #[test]
 fn a_report_that_does_not_fit_is_refused() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])])
+    let blob = machine.open(1, "a");
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])])
         .unwrap();
     for (why, refusal, reports) in [
         ("one holder", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1])])),
@@ -46,36 +46,36 @@ fn a_report_that_does_not_fit_is_refused() {
             report(0, 2, vec![chunk(1, CHUNK, 0, &[1, 2])]),
         ),
     ] {
-        assert_eq!(hand_in(&mut machine, file, vec![reports]), Err(refusal), "{why}");
+        assert_eq!(hand_in(&mut machine, blob, vec![reports]), Err(refusal), "{why}");
     }
 }
 
 #[test]
 fn the_same_chunk_reported_again_adds_holders_and_counts_once() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[2, 3])])]).unwrap();
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, file), [(1, 1), (2, 1), (3, 1)]);
+    let blob = machine.open(1, "a");
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[2, 3])])]).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    assert_eq!(held(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
 }
 
 #[test]
 fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
-    machine.allocate(allocate_request(file, 1, 0, 2), &[2, 3]).unwrap();
+    let blob = machine.open(1, "a");
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
     let stale = Refusal::StaleEpoch { current: Epoch(2) };
     let reports = vec![report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 2])])];
-    assert_eq!(hand_in(&mut machine, file, reports), Err(stale.clone()));
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 3])])]).unwrap();
+    assert_eq!(hand_in(&mut machine, blob, reports), Err(stale.clone()));
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 3])])]).unwrap();
     // After a write under the current epoch, the old copies no longer count.
-    hand_in(&mut machine, file, vec![report(0, 2, vec![chunk(0, CHUNK, 1, &[2, 3])])]).unwrap();
-    assert_eq!(hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]), Err(stale));
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, file), [(2, 1), (3, 1)]);
-    let located = &machine.locate(file)[0];
+    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(0, CHUNK, 1, &[2, 3])])]).unwrap();
+    assert_eq!(hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]), Err(stale));
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    assert_eq!(held(&machine, blob), [(2, 1), (3, 1)]);
+    let located = &machine.locate(blob)[0];
     assert_eq!(
         (located.epoch, located.chunks[0].epoch, located.chunks[0].checksum),
         (Epoch(2), Epoch(2), checksum(0, 1))
@@ -85,54 +85,54 @@ fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
 #[test]
 fn chunks_of_one_group_keep_the_epochs_under_which_they_were_written() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
-    let mut request = allocate_request(file, 1, 0, 2);
+    let blob = machine.open(1, "a");
+    let mut request = allocate_request(blob, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[1, 3])])];
     machine.allocate(request, &[4, 2]).unwrap();
-    hand_in(&mut machine, file, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
-    machine.apply(commit_request(file, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
-    let located = &machine.locate(file)[0];
+    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
+    machine.commit(finished(blob, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
+    let located = &machine.locate(blob)[0];
     let chunks: Vec<_> = located.chunks.iter().map(|chunk| (chunk.epoch.0, chunk.checksum)).collect();
     assert_eq!(chunks, [(1, checksum(0, 0)), (2, checksum(1, 0)), (1, checksum(2, 0))]);
-    assert_eq!(held(&machine, file), [(1, 0b101), (2, 0b011), (3, 0b100), (4, 0b010)]);
+    assert_eq!(held(&machine, blob), [(1, 0b101), (2, 0b011), (3, 0b100), (4, 0b010)]);
 }
 
 #[test]
 fn the_short_chunk_may_become_full_under_a_newer_epoch() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    let mut request = allocate_request(file, 1, 0, 2);
+    let blob = machine.open(1, "a");
+    let mut request = allocate_request(blob, 1, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(0, 100, 0, &[1, 2])])];
     machine.allocate(request, &[1, 2, 3]).unwrap();
     let chunks = vec![chunk(0, CHUNK, 1, &[1, 2]), chunk(1, 7, 0, &[1, 2])];
-    hand_in(&mut machine, file, vec![report(0, 2, chunks)]).unwrap();
-    machine.apply(commit_request(file, 1, u64::from(CHUNK) + 7, vec![])).unwrap();
+    hand_in(&mut machine, blob, vec![report(0, 2, chunks)]).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK) + 7, vec![])).unwrap();
 }
 
 #[test]
 fn late_copies_are_added_to_open_and_committed_files() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     // The client vanished before it reported chunk 0. One copy of chunk 3 is not enough to record it.
-    let reports = vec![late(file, 1, chunk(0, CHUNK, 0, &[1, 2])), late(file, 1, chunk(3, CHUNK, 0, &[1]))];
+    let reports = vec![late(blob, 1, chunk(0, CHUNK, 0, &[1, 2])), late(blob, 1, chunk(3, CHUNK, 0, &[1]))];
     assert_eq!(record(&mut machine, reports), Ok(()));
     let unfit = vec![
-        late(file, 1, chunk(0, CHUNK, 1, &[1, 3])),
-        late(file, 1, chunk(0, CHUNK - 1, 0, &[1, 3])),
-        late(file, 1, chunk(0, CHUNK, 0, &[1, 4])),
-        late(file, 2, chunk(0, CHUNK, 0, &[1, 3])),
-        late(file, 1, chunk(99, CHUNK, 0, &[1, 3])),
-        late(FileId(77), 1, chunk(0, CHUNK, 0, &[1, 3])),
+        late(blob, 1, chunk(0, CHUNK, 1, &[1, 3])),
+        late(blob, 1, chunk(0, CHUNK - 1, 0, &[1, 3])),
+        late(blob, 1, chunk(0, CHUNK, 0, &[1, 4])),
+        late(blob, 2, chunk(0, CHUNK, 0, &[1, 3])),
+        late(blob, 1, chunk(99, CHUNK, 0, &[1, 3])),
+        late(BlobNumber(77), 1, chunk(0, CHUNK, 0, &[1, 3])),
     ];
     assert_eq!(record(&mut machine, unfit.clone()), Ok(()));
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, file), [(1, 1), (2, 1)]);
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
     assert_eq!(record(&mut machine, unfit), Ok(()));
-    assert_eq!(held(&machine, file), [(1, 1), (2, 1)]);
-    let new_chunk = late(file, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
-    assert_eq!(record(&mut machine, vec![new_chunk, late(file, 1, chunk(0, CHUNK, 0, &[3]))]), Ok(()));
-    assert_eq!(held(&machine, file), [(1, 1), (2, 1), (3, 1)]);
-    assert_eq!(machine.locate(file)[0].chunks.len(), 1, "a committed file gets no new chunks");
+    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
+    let new_chunk = late(blob, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
+    assert_eq!(record(&mut machine, vec![new_chunk, late(blob, 1, chunk(0, CHUNK, 0, &[3]))]), Ok(()));
+    assert_eq!(held(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
+    assert_eq!(machine.locate(blob)[0].chunks.len(), 1, "a committed file gets no new chunks");
 }
 
 #[test]
@@ -142,76 +142,76 @@ fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     assert_eq!(record(&mut machine, vec![]), Err(Refusal::StaleIncarnation));
     let stranger = RecordCopies { reporter: NodeId(9), incarnation: Incarnation(1), reports: vec![] };
     assert_eq!(machine.apply(stranger), Err(Refusal::StaleIncarnation));
-    let too_many = vec![late(FileId(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
+    let too_many = vec![late(BlobNumber(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
     assert_eq!(record(&mut machine, too_many), Err(Refusal::Malformed));
 }
 
 #[test]
 fn copies_on_a_store_that_is_gone_do_not_count() {
     let mut machine = Machine::with_nodes(3);
-    let info = machine.upload("a", 2);
-    assert_eq!(held(&machine, info.file), [(1, 0b11), (2, 0b11)]);
+    let blob = machine.upload_blob("a", 2);
+    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)]);
     machine.register(2, 50, 2).unwrap();
-    assert_eq!(held(&machine, info.file), [(1, 0b11), (2, 0b11)], "a restart with its store loses nothing");
+    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)], "a restart with its store loses nothing");
     machine.register(2, 51, 777).unwrap();
-    assert_eq!(held(&machine, info.file), [(1, 0b11)]);
+    assert_eq!(held(&machine, blob), [(1, 0b11)]);
     // A late report of the old placement does not restore the copy.
-    assert!(record(&mut machine, vec![late(info.file, 1, chunk(0, CHUNK, 0, &[2, 3]))]).is_ok());
-    assert_eq!(held(&machine, info.file), [(1, 0b11), (3, 0b01)]);
+    assert!(record(&mut machine, vec![late(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).is_ok());
+    assert_eq!(held(&machine, blob), [(1, 0b11), (3, 0b01)]);
     // The new store counts for new placements.
-    let info = machine.upload("b", 1);
-    assert_eq!(held(&machine, info.file), [(1, 1), (2, 1)]);
+    let blob = machine.upload_blob("b", 1);
+    assert_eq!(held(&machine, blob), [(1, 1), (2, 1)]);
 }
 
 #[test]
 fn a_late_report_of_an_old_store_does_not_hide_the_copies_on_the_new_one() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    let blob = machine.open(1, "a");
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.register(2, 50, 777).unwrap();
-    machine.allocate(allocate_request(file, 1, 0, 2), &[2, 3]).unwrap();
-    hand_in(&mut machine, file, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
-    record(&mut machine, vec![late(file, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
-    machine.apply(commit_request(file, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
-    assert_eq!(held(&machine, file), [(1, 0b01), (2, 0b10), (3, 0b11)]);
+    machine.allocate(allocate_request(blob, 1, 0, 2), &[2, 3]).unwrap();
+    hand_in(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[2, 3])])]).unwrap();
+    record(&mut machine, vec![late(blob, 1, chunk(0, CHUNK, 0, &[2, 3]))]).unwrap();
+    machine.commit(finished(blob, 1, 2 * u64::from(CHUNK), vec![])).unwrap();
+    assert_eq!(held(&machine, blob), [(1, 0b01), (2, 0b10), (3, 0b11)]);
 }
 
 /// A59.
 #[test]
 fn only_the_primary_of_a_chunk_may_report_it_late() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     let tell = |machine: &mut Machine, reporter, holders: &[u64]| {
-        let reports = vec![late(file, 1, chunk(1, CHUNK, 0, holders))];
+        let reports = vec![late(blob, 1, chunk(1, CHUNK, 0, holders))];
         let command = RecordCopies { reporter: NodeId(reporter), incarnation: Incarnation(1), reports };
         assert_eq!(machine.apply(command), Ok(()));
     };
-    let commit = commit_request(file, 1, 2 * u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
+    let commit = finished(blob, 1, 2 * u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
     // The placement is of nodes 1, 2 and 3, so node 2 is the primary of chunk 1.
     for other in [1, 3, 4] {
         tell(&mut machine, other, &[1, 2]);
     }
     let incomplete = Refusal::Incomplete { reported: 1, expected: 2 };
-    assert_eq!(machine.apply(commit.clone()), Err(incomplete), "only its primary makes a chunk known");
+    assert_eq!(machine.commit(commit.clone()), Err(incomplete), "only its primary makes a chunk known");
     tell(&mut machine, 2, &[1, 2]);
-    machine.apply(commit).unwrap();
+    machine.commit(commit).unwrap();
     for other in [1, 3, 4] {
         tell(&mut machine, other, &[3]);
     }
-    assert_eq!(held(&machine, file), [(1, 0b11), (2, 0b11)], "nobody else adds a copy to it");
+    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11)], "nobody else adds a copy to it");
     tell(&mut machine, 2, &[3]);
-    assert_eq!(held(&machine, file), [(1, 0b11), (2, 0b11), (3, 0b10)]);
+    assert_eq!(held(&machine, blob), [(1, 0b11), (2, 0b11), (3, 0b10)]);
 }
 
 #[test]
 fn a_late_report_does_not_replace_a_chunk_that_was_written_again() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
-    hand_in(&mut machine, file, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
-    machine.allocate(allocate_request(file, 1, 0, 2), &[1, 2, 3]).unwrap();
+    let blob = machine.open(1, "a");
+    hand_in(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
+    machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();
     // An interrupted run of the client wrote other content in the new epoch. Its copies become durable only now.
-    record(&mut machine, vec![late(file, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
-    let chunks = &machine.locate(file)[0].chunks;
+    record(&mut machine, vec![late(blob, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
+    let chunks = &machine.locate(blob)[0].chunks;
     assert_eq!((chunks[0].epoch, chunks[0].checksum), (Epoch(1), chunk(0, CHUNK, 0, &[]).checksum));
 }

@@ -1,6 +1,5 @@
 //! Resuming an interrupted upload.
 
-use super::super::record::FileRecord;
 use super::*;
 use crate::limit::{OPEN_UPLOADS_PER_NAME_MAX, RESUME_CANDIDATES_MAX};
 use crate::wire::metadata::{LocateUpload, RecordedChunk, ResumedUpload, UploadDifference};
@@ -8,13 +7,13 @@ use crate::wire::metadata::{LocateUpload, RecordedChunk, ResumedUpload, UploadDi
 const SIZE: u64 = 20 * CHUNK as u64;
 
 /// An open upload of [`SIZE`] bytes with its first group on nodes 1, 2 and 3.
-fn open(machine: &mut Machine, nonce: u128, text: &str) -> FileId {
-    let request = CreateFile { size_hint: Some(SIZE), ..create_request(nonce, text) };
-    machine.create(request, &[1, 2, 3]).unwrap().file
+fn open(machine: &mut Machine, nonce: u128, text: &str) -> BlobNumber {
+    let request = CreateBlob { size_hint: Some(SIZE), ..create_request(nonce, text) };
+    machine.create(request, &[1, 2, 3]).unwrap().blob
 }
 
-fn locate_from(machine: &Machine, file: FileId, nonce: u128, first: u32) -> Result<Vec<OpenGroup>, Refusal> {
-    let request = LocateUpload { file, nonce: UploadNonce(nonce), first: GroupIndex(first), limit: u32::MAX };
+fn locate_from(machine: &Machine, blob: BlobNumber, nonce: u128, first: u32) -> Result<Vec<OpenGroup>, Refusal> {
+    let request = LocateUpload { blob, nonce: UploadNonce(nonce), first: GroupIndex(first), limit: u32::MAX };
     query(locate_upload(&machine.state, &request))
 }
 
@@ -28,26 +27,26 @@ fn nothing_is_resumed(machine: &mut Machine, request: ResumeUpload, expected: Fo
 #[test]
 fn a_resumed_upload_is_closed_to_its_earlier_run() {
     let mut machine = Machine::with_nodes(3);
-    let file = open(&mut machine, 1, "a");
+    let blob = open(&mut machine, 1, "a");
     let reports = vec![report(0, 1, (0..16).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
-    machine.allocate(AllocateGroup { reports, ..allocate_request(file, 1, 1, 1) }, &[1, 2, 3]).unwrap();
+    machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 1, 1) }, &[1, 2, 3]).unwrap();
     let request = resume_request(2, "a", SIZE);
     assert_eq!(resumption_state(&machine.state, &request).unwrap(), None);
-    let taken = FoundUpload::Resumed(ResumedUpload { file, replication: 3, groups: 2, reported: 16 });
+    let taken = FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
     assert_eq!(machine.apply(request.clone()).unwrap(), taken);
     // A repetition returns the same result and changes nothing.
     nothing_is_resumed(&mut machine, request, taken);
 
     let gone = Err(Refusal::UploadGone);
-    assert_eq!(machine.allocate(allocate_request(file, 1, 1, 2), &[1, 2]), gone);
+    assert_eq!(machine.allocate(allocate_request(blob, 1, 1, 2), &[1, 2]), gone);
     let rest = |epoch| vec![report(1, epoch, (16..20).map(|index| chunk(index, CHUNK, 0, &[2, 3])).collect())];
-    let late = machine.apply(commit_request(file, 1, SIZE, rest(1)));
+    let late = machine.commit(finished(blob, 1, SIZE, rest(1)));
     assert_eq!(late.unwrap_err(), Refusal::UploadGone);
-    assert_eq!(locate_from(&machine, file, 1, 0).unwrap_err(), Refusal::UploadGone);
+    assert_eq!(locate_from(&machine, blob, 1, 0).unwrap_err(), Refusal::UploadGone);
 
-    machine.allocate(allocate_request(file, 2, 1, 2), &[2, 3]).unwrap();
-    let info = machine.apply(commit_request(file, 2, SIZE, rest(2))).unwrap();
-    assert_eq!((info.file, info.size), (file, SIZE));
+    machine.allocate(allocate_request(blob, 2, 1, 2), &[2, 3]).unwrap();
+    let info = machine.commit(finished(blob, 2, SIZE, rest(2))).unwrap();
+    assert_eq!((info.blob, info.size), (Some(blob), SIZE));
     nothing_is_resumed(&mut machine, resume_request(3, "b", SIZE), FoundUpload::Nothing);
     assert_eq!(machine.apply(resume_request(3, "a", SIZE)), Err(Refusal::NameExists));
     assert_eq!(
@@ -65,8 +64,8 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
     let request = || resume_request(9, "a", SIZE);
     for (request, difference) in [
         (ResumeUpload { size: SIZE + 1, ..request() }, UploadDifference::Size),
-        (ResumeUpload { name: name("unsized"), ..request() }, UploadDifference::Size),
-        (ResumeUpload { attributes: WallTime(1).into(), ..request() }, UploadDifference::Modified),
+        (resume_request(9, "unsized", SIZE), UploadDifference::Size),
+        (ResumeUpload { source_time: WallTime(1).into(), ..request() }, UploadDifference::Modified),
         (
             ResumeUpload { chunk_size: ChunkSize::try_from(2 * CHUNK).unwrap(), ..request() },
             UploadDifference::ChunkSize,
@@ -91,14 +90,21 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
 #[test]
 fn a_source_that_is_compared_may_have_another_modification_time() {
     let mut machine = Machine::with_nodes(3);
-    let file = open(&mut machine, 1, "a");
-    let request = ResumeUpload { attributes: WallTime(1).into(), compared: true, ..resume_request(2, "a", SIZE) };
+    let blob = open(&mut machine, 1, "a");
+    let request = ResumeUpload { source_time: WallTime(1).into(), compared: true, ..resume_request(2, "a", SIZE) };
     let other_size = ResumeUpload { size: SIZE + 1, ..request.clone() };
     nothing_is_resumed(&mut machine, other_size, FoundUpload::Other(UploadDifference::Size));
     let told = machine.apply(request);
-    assert!(matches!(told, Ok(FoundUpload::Resumed(ref resumed)) if resumed.file == file), "{told:?}");
-    let record = machine.state.pairs[&FILES.encode(&file)[..]].clone();
-    assert_eq!(FileRecord::from_bytes(&record).unwrap().attributes, WallTime(1).into());
+    assert!(matches!(told, Ok(FoundUpload::Resumed(ref resumed)) if resumed.blob == blob), "{told:?}");
+    assert_eq!(UPLOADS.referred(&machine.state, UploadNonce(2)).unwrap().source_time, Some(WallTime(1).into()));
+}
+
+#[test]
+fn an_upload_without_a_source_file_is_not_resumed() {
+    let mut machine = Machine::with_nodes(3);
+    machine.create(CreateBlob { size_hint: Some(SIZE), ..append_request(1, "a") }, &[1, 2, 3]).unwrap();
+    let request = ResumeUpload { compared: true, ..resume_request(2, "a", SIZE) };
+    nothing_is_resumed(&mut machine, request, FoundUpload::Nothing);
 }
 
 #[test]
@@ -108,7 +114,7 @@ fn the_newest_open_upload_is_resumed() {
     let newer = open(&mut machine, 2, "a");
     machine.create(create_request(3, "a"), &[1, 2, 3]).unwrap();
     let told = |found| match found {
-        FoundUpload::Resumed(resumed) => resumed.file,
+        FoundUpload::Resumed(resumed) => resumed.blob,
         other => panic!("{other:?}"),
     };
     assert_eq!(told(machine.apply(resume_request(4, "a", SIZE)).unwrap()), newer);
@@ -138,94 +144,93 @@ fn an_upload_that_is_no_longer_listed_can_be_committed() {
     let request = ListUploads { prefix: String::new(), after: None, limit: 1000 };
     let listed = |machine: &Machine| list_uploads(&machine.state, &request).unwrap().uploads;
     assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
-    assert!(listed(&machine).iter().all(|upload| upload.file != oldest));
-    machine.apply(commit_request(oldest, 1, 0, vec![])).unwrap();
-    assert_eq!(machine.stat("a").unwrap().file, oldest);
+    assert!(listed(&machine).iter().all(|upload| upload.blob != oldest));
+    let info = machine.commit(finished(oldest, 1, 0, vec![])).unwrap();
+    assert_eq!(machine.stat("a"), Ok(info));
     assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
 }
 
 #[test]
 fn an_open_upload_shows_its_placements_and_the_chunks_that_are_safe() {
     let mut machine = Machine::with_nodes(4);
-    let file = open(&mut machine, 1, "a");
+    let blob = open(&mut machine, 1, "a");
     let told = vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[2, 3]), chunk(5, 9, 0, &[2, 3])];
-    let request = AllocateGroup { reports: vec![report(0, 1, told)], ..allocate_request(file, 1, 0, 2) };
+    let request = AllocateGroup { reports: vec![report(0, 1, told)], ..allocate_request(blob, 1, 0, 2) };
     machine.allocate(request, &[4, 3]).unwrap();
-    machine.allocate(allocate_request(file, 1, 1, 1), &[1, 4]).unwrap();
+    machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 4]).unwrap();
     let recorded = |index, length| RecordedChunk {
         index: ChunkIndex(index),
         epoch: Epoch(1),
         length,
         checksum: checksum(index, 0),
     };
-    let groups = locate_from(&machine, file, 1, 0).unwrap();
+    let groups = locate_from(&machine, blob, 1, 0).unwrap();
     assert_eq!(groups[0].allocation.nodes, ids(&[4, 3]));
     assert_eq!((groups[0].allocation.epoch, groups[0].allocation.write_quorum.copies), (Epoch(2), 2));
     assert_eq!(groups[0].chunks, [recorded(0, CHUNK), recorded(2, CHUNK), recorded(5, 9)]);
     assert_eq!((groups[1].allocation.nodes.clone(), groups[1].chunks.len()), (ids(&[1, 4]), 0));
-    assert_eq!(locate_from(&machine, file, 1, 1).unwrap(), groups[1..]);
-    assert_eq!(locate_from(&machine, file, 1, 2).unwrap(), []);
+    assert_eq!(locate_from(&machine, blob, 1, 1).unwrap(), groups[1..]);
+    assert_eq!(locate_from(&machine, blob, 1, 2).unwrap(), []);
     // Node 1 registers with an empty store. Chunk 0 has one copy left, which is not enough.
     machine.register(1, 77, 77).unwrap();
-    let groups = locate_from(&machine, file, 1, 0).unwrap();
+    let groups = locate_from(&machine, blob, 1, 0).unwrap();
     assert_eq!(groups[0].chunks, [recorded(2, CHUNK), recorded(5, 9)]);
 }
 
 #[test]
 fn a_page_of_an_open_upload_fits_a_message() {
     let mut machine = Machine::with_nodes(3);
-    let file = open(&mut machine, 1, "a");
+    let blob = open(&mut machine, 1, "a");
     for group in 0..70 {
         let chunks = (0..16).map(|slot| chunk(group * 16 + slot, CHUNK, 0, &[1, 2, 3])).collect();
         let request =
-            AllocateGroup { reports: vec![report(group, 1, chunks)], ..allocate_request(file, 1, group + 1, 1) };
+            AllocateGroup { reports: vec![report(group, 1, chunks)], ..allocate_request(blob, 1, group + 1, 1) };
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
-    let groups = locate_from(&machine, file, 1, 0).unwrap();
+    let groups = locate_from(&machine, blob, 1, 0).unwrap();
     assert_eq!(groups.len(), 64);
     let chunks: Vec<&Vec<RecordedChunk>> = groups.iter().map(|group| &group.chunks).collect();
     assert!(wire::encode(&chunks).len() < crate::limit::MESSAGE_BYTES_MAX / 4);
 }
 
 #[test]
-fn a_resumed_upload_does_not_replace_a_version_that_came_later() {
+fn a_resumed_upload_replaces_a_file_that_came_later_only_on_request() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("a", 1);
-    let request = CreateFile { size_hint: Some(SIZE), replace: Replace::Seen, ..create_request(1, "a") };
-    let file = machine.create(request, &[1, 2, 3]).unwrap().file;
+    let request = CreateBlob { size_hint: Some(SIZE), ..replace_request(1, "a") };
+    let blob = machine.create(request, &[1, 2, 3]).unwrap().blob;
     // Another upload replaces the version that the first run saw.
-    let other =
-        machine.create(CreateFile { replace: Replace::Seen, ..create_request(2, "a") }, &[1, 2, 3]).unwrap().file;
+    let other = machine.create(replace_request(2, "a"), &[1, 2, 3]).unwrap().blob;
     let reports = vec![report(0, 1, vec![chunk(0, 5, 0, &[1, 2])])];
-    machine.apply(commit_request(other, 2, 5, reports)).unwrap();
+    machine.commit(finished(other, 2, 5, reports)).unwrap();
     assert_eq!(machine.apply(resume_request(3, "a", SIZE)), Err(Refusal::NameExists));
-    let found = machine.apply(ResumeUpload { replace: Replace::Seen, ..resume_request(3, "a", SIZE) }).unwrap();
-    assert!(matches!(found, FoundUpload::Resumed(resumed) if resumed.file == file));
+    let found = machine.resume(resume_over(3, "a", SIZE)).unwrap();
+    assert!(matches!(found, FoundUpload::Resumed(resumed) if resumed.blob == blob));
     let full = |group: u32, count: u32| {
         let chunks = (0..count).map(|slot| chunk(group * 16 + slot, CHUNK, 0, &[1, 2])).collect();
         vec![report(group, 1, chunks)]
     };
-    machine.allocate(AllocateGroup { reports: full(0, 16), ..allocate_request(file, 3, 1, 1) }, &[1, 2, 3]).unwrap();
-    machine.apply(commit_request(file, 3, SIZE, full(1, 4))).unwrap();
-    assert_eq!(machine.stat("a").unwrap().file, file);
+    machine.allocate(AllocateGroup { reports: full(0, 16), ..allocate_request(blob, 3, 1, 1) }, &[1, 2, 3]).unwrap();
+    machine.commit(finished(blob, 3, SIZE, full(1, 4))).unwrap();
+    assert_eq!(machine.stat("a").unwrap().blob, Some(blob));
 }
 
 /// A20, A21: late requests of a resumed upload change nothing, even after a deletion.
 #[test]
 fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     let mut machine = Machine::with_nodes(3);
-    let request = CreateFile { size_hint: Some(u64::from(CHUNK)), ..create_request(1, "a") };
-    let file = machine.create(request, &[1, 2, 3]).unwrap().file;
+    let request = CreateBlob { size_hint: Some(u64::from(CHUNK)), ..create_request(1, "a") };
+    let blob = machine.create(request, &[1, 2, 3]).unwrap().blob;
     let resume = resume_request(2, "a", u64::from(CHUNK));
     machine.apply(resume.clone()).unwrap();
-    let commit = commit_request(file, 2, u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
-    let committed = machine.apply(commit.clone());
+    let commit = finished(blob, 2, u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
+    let committed = machine.commit(commit.clone());
     assert_eq!(machine.apply(resume.clone()), Err(Refusal::NameExists));
-    machine.delete(1, by_name("a")).unwrap();
+    machine.delete(1, "a").unwrap();
     let before = machine.state.pairs.clone();
     assert_eq!(machine.apply(resume).unwrap(), FoundUpload::Nothing);
-    assert_eq!(machine.apply(commit), committed, "the reply to a repeated request");
-    assert_eq!(machine.allocate(allocate_request(file, 2, 0, 2), &[1, 2]), Err(Refusal::UploadGone));
+    assert_eq!(machine.commit(commit), committed, "the reply to a repeated request");
+    assert_eq!(machine.allocate(allocate_request(blob, 2, 0, 2), &[1, 2]), Err(Refusal::UploadGone));
     assert_eq!(machine.state.pairs, before);
     assert_eq!(machine.names(), [""; 0]);
 }
@@ -233,10 +238,10 @@ fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
 #[test]
 fn a_node_with_another_store_is_not_asked_for_chunks_of_an_earlier_placement() {
     let mut machine = Machine::with_nodes(3);
-    let file = open(&mut machine, 1, "a");
+    let blob = open(&mut machine, 1, "a");
     machine.register(2, 20, 99).unwrap();
-    let nodes = |machine: &Machine| locate_from(machine, file, 1, 0).unwrap()[0].allocation.nodes.clone();
+    let nodes = |machine: &Machine| locate_from(machine, blob, 1, 0).unwrap()[0].allocation.nodes.clone();
     assert_eq!(nodes(&machine), ids(&[1, 3]));
-    machine.allocate(allocate_request(file, 1, 0, 2), &[1, 2, 3]).unwrap();
+    machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();
     assert_eq!(nodes(&machine), ids(&[1, 2, 3]), "it was placed anew since");
 }

@@ -7,8 +7,8 @@ use crate::wire::membership::{
     Receipt,
 };
 
-fn stored(file: FileId, index: u32) -> InventoryRecord {
-    InventoryRecord { chunk: chunk_id(file, ChunkIndex(index)), epoch: Epoch(1) }
+fn stored(blob: BlobNumber, index: u32) -> InventoryRecord {
+    InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(1) }
 }
 
 fn inventory(machine: &Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> CheckedInventory {
@@ -24,19 +24,19 @@ fn drop_copies(machine: &mut Machine, node: u64, alive: &[u64], records: Vec<Inv
 }
 
 /// A file of one chunk with copies on all four nodes. All are verified except the one on node 2.
-fn with_surplus() -> (Machine, FileId) {
+fn with_surplus() -> (Machine, BlobNumber) {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
-    copy(&mut machine, file, 0, 3, 1);
-    copy(&mut machine, file, 0, 4, 1);
-    assert_eq!(holders(&machine, file), [(1, 1, 1), (2, 1, 0), (3, 1, 1), (4, 1, 1)]);
-    (machine, file)
+    let blob = machine.upload_blob("a", 1);
+    copy(&mut machine, blob, 0, 3, 1);
+    copy(&mut machine, blob, 0, 4, 1);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 1), (4, 1, 1)]);
+    (machine, blob)
 }
 
 #[test]
 fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
-    let (mut machine, file) = with_surplus();
-    let chunk = vec![stored(file, 0)];
+    let (mut machine, blob) = with_surplus();
+    let chunk = vec![stored(blob, 0)];
     for (node, alive, is_surplus) in [(2, &[1, 3, 4][..], true), (2, &[1, 2, 3], false), (4, &[1, 2, 3], false)] {
         let places = if is_surplus { vec![0] } else { vec![] };
         assert_eq!(inventory(&machine, node, alive, chunk.clone()).surplus, places, "node {node}, alive: {alive:?}");
@@ -44,19 +44,19 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
         assert_eq!(drop_copies(&mut copy, node, alive, chunk.clone()).dropped, places);
     }
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], chunk.clone()), DroppedCopies { dropped: vec![0], drops: 1 });
-    assert_eq!(holders(&machine, file), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
     for node in [1, 3, 4] {
         assert_eq!(drop_copies(&mut machine, node, &[1, 2, 3, 4], chunk.clone()).dropped, [0; 0]);
     }
-    let wrong = [(file, 1, 1), (file, 0, 2), (FileId(file.0 + 1), 0, 1)]
-        .map(|(file, index, epoch)| InventoryRecord { chunk: chunk_id(file, ChunkIndex(index)), epoch: Epoch(epoch) });
+    let wrong = [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)]
+        .map(|(blob, index, epoch)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(epoch) });
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], wrong.to_vec()).dropped, [0; 0]);
 }
 
 #[test]
 fn storage_nodes_are_read_again_whenever_they_have_changed() {
-    let (mut machine, file) = with_surplus();
-    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]);
+    let (mut machine, blob) = with_surplus();
+    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]);
     machine.register(3, 50, 3).unwrap();
     machine.register(4, 51, 777).unwrap();
     let (mut state, mut nodes, mut reads) = (Memory::default(), StorageNodes::default(), 0);
@@ -77,53 +77,53 @@ fn storage_nodes_are_read_again_whenever_they_have_changed() {
 
 #[test]
 fn a_deleted_copy_is_not_counted_again_by_late_messages() {
-    let (mut machine, file) = with_surplus();
-    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]);
+    let (mut machine, blob) = with_surplus();
+    drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]);
     let report = LateReport {
-        chunk: chunk_id(file, ChunkIndex(0)),
+        chunk: chunk_id(blob, ChunkIndex(0)),
         epoch: Epoch(1),
         length: CHUNK,
         checksum: checksum(0, 0),
         holders: ids(&[1, 2, 3]),
     };
     machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports: vec![report] }).unwrap();
-    let before = made(file, 0, 2, 1, None);
+    let before = made(blob, 0, 2, 1, None);
     record(&mut machine, 1, vec![before.clone()]);
-    record(&mut machine, 2, vec![verified(file, 0)]);
-    assert_eq!(holders(&machine, file), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
+    record(&mut machine, 2, vec![verified(blob, 0)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
     let copy = before.copy.map(|copy| CopyOrder { drops: 1, ..copy });
     record(&mut machine, 1, vec![Receipt { copy, ..before }]);
-    assert_eq!(holders(&machine, file).len(), 4, "it was copied again since");
+    assert_eq!(holders(&machine, blob).len(), 4, "it was copied again since");
 }
 
 #[test]
 fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
-    machine.allocate(AllocateGroup { reports, ..allocate_request(file, 1, 0, 1) }, &[]).unwrap();
-    copy(&mut machine, file, 0, 4, 1);
-    record(&mut machine, 2, vec![verified(file, 0)]);
-    record(&mut machine, 3, vec![verified(file, 0)]);
-    let chunk = vec![stored(file, 0)];
+    machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[]).unwrap();
+    copy(&mut machine, blob, 0, 4, 1);
+    record(&mut machine, 2, vec![verified(blob, 0)]);
+    record(&mut machine, 3, vec![verified(blob, 0)]);
+    let chunk = vec![stored(blob, 0)];
     assert_eq!(inventory(&machine, 1, &[2, 3, 4], chunk.clone()), CheckedInventory::default());
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk.clone()).dropped, [0; 0]);
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(drop_copies(&mut machine, 1, &[2, 3, 4], chunk).dropped, [0]);
 }
 
 #[test]
 fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     let mut machine = Machine::with_nodes(4);
-    let file = machine.upload("a", 1).file;
-    assert_eq!(inventory(&machine, 1, &[1, 2, 3], vec![stored(file, 0)]), CheckedInventory::default());
-    let found = inventory(&machine, 3, &[1, 2, 3], vec![stored(file, 0)]);
+    let blob = machine.upload_blob("a", 1);
+    assert_eq!(inventory(&machine, 1, &[1, 2, 3], vec![stored(blob, 0)]), CheckedInventory::default());
+    let found = inventory(&machine, 3, &[1, 2, 3], vec![stored(blob, 0)]);
     assert_eq!(found, CheckedInventory { unverified: vec![0], ..CheckedInventory::default() });
-    let receipt = made(file, 0, 3, 1, None);
+    let receipt = made(blob, 0, 3, 1, None);
     let copy = receipt.copy.map(|copy| CopyOrder { reason: CopyReason::Found, ..copy });
     let receipt = Receipt { mark: OrderMark::NONE, copy, ..receipt };
     record(&mut machine, 3, vec![receipt.clone()]);
-    assert_eq!(holders(&machine, file), [(1, 1, 0), (2, 1, 0), (3, 1, 1)]);
+    assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0), (3, 1, 1)]);
     record(&mut machine, 3, vec![receipt]);
     assert_eq!(counters(&machine.state).unwrap().copies_made, 0, "nothing was copied");
     assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1, "the second receipt changes nothing");
@@ -131,15 +131,15 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
 
 #[test]
 fn an_inventory_leaves_the_choice_among_counted_copies_to_the_leader() {
-    let (machine, file) = with_surplus();
-    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![stored(file, 0)]), CheckedInventory::default());
+    let (machine, blob) = with_surplus();
+    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![stored(blob, 0)]), CheckedInventory::default());
 }
 
 #[test]
 fn copies_that_are_not_on_the_disk_are_found() {
     let mut machine = Machine::with_nodes(3);
-    let files = ["a", "b", "c"].map(|name| machine.upload(name, 3).file);
-    let all: Vec<_> = files.iter().flat_map(|file| (0..3).map(|index| stored(*file, index))).collect();
+    let blobs = ["a", "b", "c"].map(|name| machine.upload_blob(name, 3));
+    let all: Vec<_> = blobs.iter().flat_map(|blob| (0..3).map(|index| stored(*blob, index))).collect();
     let missing = |node: u64, after: Option<usize>, listed: &[usize], is_last: bool| -> Vec<usize> {
         let records = listed.iter().map(|place| all[*place]).collect();
         let request = CheckInventory { after: after.map(|place| all[place]), records, is_last };
@@ -160,32 +160,24 @@ fn copies_that_are_not_on_the_disk_are_found() {
 }
 
 fn set_copies(machine: &mut Machine, copies: u8) {
-    let (request, first_tried) = (RequestId(copies.into()), ClusterTime(0));
-    machine
-        .apply(RequestKey { id: request, first_tried }.of(SetReplication {
-            name: name("a"),
-            copies: Some(copies),
-            now: WallTime(0),
-        }))
-        .unwrap();
+    machine.once(SetReplication { target: by_name("a"), copies: Some(copies) }).unwrap();
 }
 
 #[test]
 fn a_file_that_needs_fewer_copies_loses_none_before_they_are_read_again() {
-    let (mut machine, file) = with_surplus();
+    let (mut machine, blob) = with_surplus();
     set_copies(&mut machine, 1);
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]).dropped, [0; 0]);
-    record(&mut machine, 1, vec![verified(file, 0)]);
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(file, 0)]).dropped, [0]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]).dropped, [0; 0]);
+    record(&mut machine, 1, vec![verified(blob, 0)]);
+    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], vec![stored(blob, 0)]).dropped, [0]);
 }
 
 #[test]
 fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
     let (mut machine, _) = with_surplus();
-    let tail =
-        machine.create(CreateFile { replace: Replace::Append, ..create_request(99, "a") }, &[1, 2, 3]).unwrap().file;
+    let tail = machine.create(append_request(99, "a"), &[1, 2, 3]).unwrap().blob;
     set_copies(&mut machine, 4);
-    machine.apply(commit_request(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])])).unwrap();
+    machine.commit(finished(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])])).unwrap();
     let group = [(tail, GroupIndex(0))];
     assert_eq!(group_facts(&machine.state, &group).unwrap()[0].replication, 4);
     assert_eq!(unindexed_groups(&machine.state, &group).unwrap(), []);

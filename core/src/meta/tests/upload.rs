@@ -1,7 +1,7 @@
 //! Create, allocate, commit.
 
 use super::*;
-use crate::limit::{GROUPS_AHEAD_MAX, REPORT_GROUPS_MAX};
+use crate::limit::{EDITED_FILE_BYTES_MAX, GROUPS_AHEAD_MAX, REPORT_GROUPS_MAX};
 use crate::wire::membership::LateReport;
 
 #[test]
@@ -9,24 +9,24 @@ fn nothing_is_possible_before_the_cluster_is_initialised() {
     let mut machine = Machine::default();
     assert_eq!(machine.create(create_request(1, "a"), &[]), Err(Refusal::Unavailable));
     assert_eq!(machine.register(1, 1, 1), Err(Refusal::Unavailable));
-    assert_eq!(machine.delete(1, by_name("a")), Err(Refusal::Unavailable));
+    assert_eq!(machine.delete(1, "a"), Err(Refusal::Unavailable));
 }
 
 #[test]
 fn a_file_is_visible_only_once_it_is_committed() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(7, "a/b");
-    assert_eq!(file, FileId(1));
+    let blob = machine.open(7, "a/b");
+    assert_eq!(blob, BlobNumber(1));
     assert_eq!(machine.stat("a/b"), Err(Refusal::NotFound));
-    assert_eq!(query(stat(&machine.state, &FileTarget::Id(file))), Err(Refusal::NotFound));
+    assert_eq!(machine.rows_of(INODES.number()), 0);
     assert_eq!(machine.names(), [""; 0]);
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3]), chunk(1, 10, 0, &[2, 3])])];
-    let info = machine.apply(commit_request(file, 7, u64::from(CHUNK) + 10, reports)).unwrap();
+    let info = machine.commit(finished(blob, 7, u64::from(CHUNK) + 10, reports)).unwrap();
     assert_eq!((info.name.as_str(), info.size, info.replication), ("a/b", u64::from(CHUNK) + 10, 3));
     assert_eq!(machine.stat("a/b"), Ok(info.clone()));
-    assert_eq!(query(stat(&machine.state, &FileTarget::Id(file))), Ok(info.clone()));
+    assert_eq!(machine.by_id(info.inode), Ok(info.clone()));
     assert_eq!(machine.names(), ["a/b"]);
-    let groups = machine.locate(file);
+    let groups = machine.locate(blob);
     assert_eq!(groups[0].chunks.len(), 2);
     let held: Vec<_> = groups[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect();
     assert_eq!(held, [(1, 0b01), (2, 0b11), (3, 0b11)]);
@@ -39,20 +39,20 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
     let mut machine = Machine::with_nodes(3);
     let created = machine.create(create_request(7, "a"), &[1, 2, 3]).unwrap();
     assert_eq!(machine.create(create_request(7, "a"), &[3, 2]).unwrap(), created);
-    let mut request = allocate_request(created.file, 7, 0, 2);
+    let mut request = allocate_request(created.blob, 7, 0, 2);
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     let allocation = machine.allocate(request.clone(), &[2, 3]).unwrap();
     assert_eq!((allocation.epoch, &allocation.nodes), (Epoch(2), &ids(&[2, 3])));
     let before = machine.state.pairs.clone();
     assert_eq!(machine.allocate(request.clone(), &[1, 3]).unwrap(), allocation);
     assert_eq!(machine.state.pairs, before);
-    let commit = commit_request(created.file, 7, u64::from(CHUNK), vec![]);
-    let info = machine.apply(commit.clone()).unwrap();
+    let commit = finished(created.blob, 7, u64::from(CHUNK), vec![]);
+    let info = machine.commit(commit.clone()).unwrap();
     let before = machine.state.pairs.clone();
-    assert_eq!(machine.apply(commit).unwrap(), info);
+    assert_eq!(machine.commit(commit).unwrap(), info);
     assert_eq!(machine.state.pairs, before);
     assert_eq!(machine.allocate(request, &[1, 3]), Err(Refusal::UploadGone));
-    assert_eq!(machine.apply(commit_request(created.file, 8, u64::from(CHUNK), vec![])), Err(Refusal::UploadGone));
+    assert_eq!(machine.commit(finished(created.blob, 8, u64::from(CHUNK), vec![])), Err(Refusal::UploadGone));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn the_leader_knows_which_requests_need_an_entry() {
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(needed));
     let created = machine.create(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(PlacementNeed::Done(created.clone())));
-    let mut request = allocate_request(created.file, 7, 0, 1);
+    let mut request = allocate_request(created.blob, 7, 0, 1);
     let first = created.first_group.unwrap();
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first.clone())));
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
@@ -71,9 +71,9 @@ fn the_leader_knows_which_requests_need_an_entry() {
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(needed.clone()), "its reports are news");
     machine.allocate(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first)));
-    let next = allocate_request(created.file, 7, 1, 1);
+    let next = allocate_request(created.blob, 7, 1, 1);
     assert_eq!(query(allocation_state(&machine.state, &next)), Ok(needed));
-    let stranger = allocate_request(created.file, 8, 1, 1);
+    let stranger = allocate_request(created.blob, 8, 1, 1);
     assert_eq!(query(allocation_state(&machine.state, &stranger)), Err(Refusal::UploadGone));
     machine.upload("d/e", 1);
     for (text, refusal) in [("d", Refusal::NameConflict), ("d/e", Refusal::NameExists)] {
@@ -85,13 +85,13 @@ fn the_leader_knows_which_requests_need_an_entry() {
 fn taken_and_impossible_names_are_refused_at_create_and_at_commit() {
     let mut machine = Machine::with_nodes(3);
     let late: Vec<_> = ["a/b", "a", "a/b/c"].into_iter().zip(1..).collect();
-    let files: Vec<_> = late.iter().map(|(text, nonce)| machine.open(*nonce, text)).collect();
+    let blobs: Vec<_> = late.iter().map(|(text, nonce)| machine.open(*nonce, text)).collect();
     machine.upload("a/b", 1);
     let refusals = [Refusal::NameExists, Refusal::NameConflict, Refusal::NameConflict];
-    for (((text, nonce), file), refusal) in late.into_iter().zip(files).zip(refusals) {
+    for (((text, nonce), blob), refusal) in late.into_iter().zip(blobs).zip(refusals) {
         assert_eq!(machine.create(create_request(nonce + 10, text), &[1, 2, 3]), Err(refusal.clone()), "{text}");
         let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-        assert_eq!(machine.apply(commit_request(file, nonce, u64::from(CHUNK), reports)), Err(refusal), "{text}");
+        assert_eq!(machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)), Err(refusal), "{text}");
     }
     assert_eq!(machine.names(), ["a/b"]);
 }
@@ -99,7 +99,7 @@ fn taken_and_impossible_names_are_refused_at_create_and_at_commit() {
 #[test]
 fn more_copies_than_nodes_and_impossible_placements_are_refused() {
     let mut machine = Machine::with_nodes(3);
-    let asking = |copies| CreateFile { replication: Some(copies), ..create_request(1, "a") };
+    let asking = |copies| CreateBlob { replication: Some(copies), ..create_request(1, "a") };
     assert_eq!(machine.create(asking(4), &[1, 2, 3]), Err(Refusal::TooManyCopies { asked: 4, nodes: 3 }));
     assert_eq!(machine.create(asking(0), &[1, 2, 3]), Err(Refusal::Malformed));
     let too_few = Err(Refusal::TooFewNodes { needed: 2, available: 1 });
@@ -122,47 +122,49 @@ fn a_cluster_accepts_files_while_it_has_a_write_quorum_of_nodes() {
 #[test]
 fn an_empty_file_has_no_groups() {
     let mut machine = Machine::with_nodes(0);
-    let request = CreateFile { size_hint: Some(0), ..create_request(1, "empty") };
+    let request = CreateBlob { size_hint: Some(0), ..create_request(1, "empty") };
     let created = machine.create(request, &[]).unwrap();
     assert_eq!(created.first_group, None);
     let incomplete = Refusal::Incomplete { reported: 0, expected: 1 };
-    assert_eq!(machine.apply(commit_request(created.file, 1, 1, vec![])), Err(incomplete));
-    assert_eq!(machine.apply(commit_request(created.file, 1, 0, vec![])).unwrap().size, 0);
-    assert_eq!(machine.locate(created.file), []);
+    assert_eq!(machine.commit(finished(created.blob, 1, 1, vec![])), Err(incomplete));
+    let info = machine.commit(finished(created.blob, 1, 0, vec![])).unwrap();
+    assert_eq!((info.size, info.blob, info.extents), (0, None, 0));
+    assert_eq!(machine.bytes_of(&[BLOBS.number(), GROUPS.number()]), 0);
+    assert_eq!(machine.once(whole("other", Expect::Absent, 0)).unwrap().file.size, 0, "it needs no upload");
 }
 
 #[test]
 fn groups_are_placed_in_order_and_epochs_rise_by_one() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     for (group, epoch) in [(2, 1), (1, 2), (1, 0), (0, 3), (u32::MAX, 1)] {
-        let refused = machine.allocate(allocate_request(file, 1, group, epoch), &[1, 2, 3]);
+        let refused = machine.allocate(allocate_request(blob, 1, group, epoch), &[1, 2, 3]);
         assert_eq!(refused, Err(Refusal::Malformed), "group {group}, epoch {epoch}");
     }
-    let allocation = machine.allocate(allocate_request(file, 1, 0, 2), &[3, 1]).unwrap();
+    let allocation = machine.allocate(allocate_request(blob, 1, 0, 2), &[3, 1]).unwrap();
     assert_eq!((allocation.epoch, allocation.nodes), (Epoch(2), ids(&[3, 1])));
-    let older = machine.allocate(allocate_request(file, 1, 0, 1), &[2, 1]).unwrap();
+    let older = machine.allocate(allocate_request(blob, 1, 0, 1), &[2, 1]).unwrap();
     assert_eq!((older.epoch, older.nodes), (Epoch(2), ids(&[3, 1])), "an epoch that was passed is answered as it is");
-    assert_eq!(machine.allocate(allocate_request(file, 1, 1, 1), &[1, 2]).unwrap().epoch, Epoch::FIRST);
-    assert_eq!(machine.allocate(allocate_request(file, 2, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
-    assert_eq!(machine.allocate(allocate_request(FileId(9), 1, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
+    assert_eq!(machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2]).unwrap().epoch, Epoch::FIRST);
+    assert_eq!(machine.allocate(allocate_request(blob, 2, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
+    assert_eq!(machine.allocate(allocate_request(BlobNumber(9), 1, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
 }
 
 #[test]
 fn groups_placed_in_advance_are_limited_and_deleted_by_the_commit() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     for group in 1..GROUPS_AHEAD_MAX {
-        machine.allocate(allocate_request(file, 1, group, 1), &[1, 2]).unwrap();
+        machine.allocate(allocate_request(blob, 1, group, 1), &[1, 2]).unwrap();
     }
-    let beyond = machine.allocate(allocate_request(file, 1, GROUPS_AHEAD_MAX, 1), &[1, 2]);
+    let beyond = machine.allocate(allocate_request(blob, 1, GROUPS_AHEAD_MAX, 1), &[1, 2]);
     assert_eq!(beyond, Err(Refusal::Malformed));
-    let mut request = allocate_request(file, 1, GROUPS_AHEAD_MAX, 1);
+    let mut request = allocate_request(blob, 1, GROUPS_AHEAD_MAX, 1);
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.allocate(request, &[1, 2]).unwrap();
-    machine.apply(commit_request(file, 1, u64::from(CHUNK), vec![])).unwrap();
+    machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(machine.state.pairs.keys().filter(|key| key[0] == GROUPS.number()).count(), 1);
-    assert_eq!(machine.locate(file).len(), 1);
+    assert_eq!(machine.locate(blob).len(), 1);
 }
 
 #[test]
@@ -179,13 +181,13 @@ fn an_incomplete_upload_cannot_be_committed() {
         (vec![full(0), chunk(1, 9, 0, &[1, 2])], size + 8, 2, 2),
         (vec![full(0), chunk(1, 9, 0, &[1, 2])], 2 * size, 2, 2),
         (vec![chunk(0, 9, 0, &[1, 2]), full(1)], size + 9, 2, 2),
-        (vec![full(0)], u64::MAX, 1, u64::MAX.div_ceil(size)),
+        (vec![full(0)], EDITED_FILE_BYTES_MAX, 1, EDITED_FILE_BYTES_MAX / size),
     ] {
         let mut machine = Machine::with_nodes(3);
-        let file = machine.open(1, "a");
+        let blob = machine.open(1, "a");
         let refusal = Err(Refusal::Incomplete { reported, expected });
         let text = format!("{chunks:?} as {size} bytes");
-        assert_eq!(machine.apply(commit_request(file, 1, size, vec![report(0, 1, chunks)])), refusal, "{text}");
+        assert_eq!(machine.commit(finished(blob, 1, size, vec![report(0, 1, chunks)])), refusal, "{text}");
         assert_eq!(machine.names(), [""; 0]);
     }
 }
@@ -194,15 +196,15 @@ fn an_incomplete_upload_cannot_be_committed() {
 fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
     let gets = |groups: u32| {
         let mut machine = Machine::with_nodes(3);
-        let file = machine.open(1, "a");
+        let blob = machine.open(1, "a");
         for group in 1..=groups {
-            let mut request = allocate_request(file, 1, group, 1);
+            let mut request = allocate_request(blob, 1, group, 1);
             let chunks = (0..16).map(|slot| chunk((group - 1) * 16 + slot, CHUNK, 0, &[1, 2, 3])).collect();
             request.reports = vec![report(group - 1, 1, chunks)];
             machine.allocate(request, &[1, 2, 3]).unwrap();
         }
         machine.state.gets.set(0);
-        machine.apply(commit_request(file, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![])).unwrap();
+        machine.commit(finished(blob, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![])).unwrap();
         machine.state.gets.get()
     };
     assert_eq!(gets(1), gets(200));
@@ -211,15 +213,16 @@ fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
 #[test]
 fn a_request_with_too_many_reports_is_malformed() {
     let mut machine = Machine::with_nodes(3);
-    let file = machine.open(1, "a");
+    let blob = machine.open(1, "a");
     let reports = vec![report(0, 1, vec![]); REPORT_GROUPS_MAX + 1];
-    assert_eq!(machine.apply(commit_request(file, 1, 0, reports)), Err(Refusal::Malformed));
+    assert_eq!(machine.commit(finished(blob, 1, 0, reports)), Err(Refusal::Malformed));
 }
 
 #[test]
 fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
     let reports = vec![report(0, 1, vec![chunk(0, 1, 0, &[u64::MAX; 30_000])])];
-    let command = commit_request(FileId(1), 1, 1, reports);
+    let upload = CheckedUpload::Open(finished(BlobNumber(1), 1, 1, reports));
+    let command = request_key(1, 0).of(whole("a", Expect::Any, 1).with_upload(Some(upload)));
     assert_eq!(
         Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).check_size(),
         Err(Refusal::TooLarge)
@@ -230,26 +233,26 @@ fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
 #[test]
 fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
     let mut machine = Machine::with_nodes(4);
-    let (file, other) = (machine.open(1, "a"), machine.open(2, "b"));
+    let (blob, other) = (machine.open(1, "a"), machine.open(2, "b"));
     let first = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 2])])];
-    machine.allocate(AllocateGroup { reports: first, ..allocate_request(file, 1, 0, 1) }, &[]).unwrap();
+    machine.allocate(AllocateGroup { reports: first, ..allocate_request(blob, 1, 0, 1) }, &[]).unwrap();
     machine.register(2, 20, 99).unwrap();
-    let commit = commit_request(file, 1, u64::from(CHUNK), Vec::new());
-    assert_eq!(machine.apply(commit.clone()), Err(Refusal::CopiesPending { chunks: 1 }));
+    let commit = finished(blob, 1, u64::from(CHUNK), Vec::new());
+    assert_eq!(machine.commit(commit.clone()), Err(Refusal::CopiesPending { chunks: 1 }));
     let mut hopeless = machine.clone();
     hopeless.register(1, 21, 98).unwrap();
-    assert_eq!(hopeless.apply(commit.clone()), Err(Refusal::CopiesLost));
+    assert_eq!(hopeless.commit(commit.clone()), Err(Refusal::CopiesLost));
     // A repeated report of the copy on the lost store does not count either.
     let again = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 2])])];
     assert_eq!(
-        machine.apply(CommitFile { reports: again, ..commit.clone() }),
+        machine.commit(FinishedUpload { reports: again, ..commit.clone() }),
         Err(Refusal::CopiesPending { chunks: 1 })
     );
     let third = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 3])])];
-    assert_eq!(machine.apply(CommitFile { reports: third, ..commit }).unwrap().size, u64::from(CHUNK));
+    assert_eq!(machine.commit(FinishedUpload { reports: third, ..commit }).unwrap().size, u64::from(CHUNK));
     // Lost copies of another upload do not matter.
     let whole = vec![report(0, 1, vec![chunk(0, CHUNK, 8, &[1, 3])])];
-    assert!(machine.apply(commit_request(other, 2, u64::from(CHUNK), whole)).is_ok());
+    assert!(machine.commit(finished(other, 2, u64::from(CHUNK), whole)).is_ok());
 }
 
 #[test]
@@ -262,7 +265,7 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
     let digest = |command| Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).request_digest();
     assert_eq!(digest(create(5)), digest(create(6)));
     let blob = created.first_group.unwrap().blob;
-    assert_eq!(blob, BlobId { file: created.file, random: 5 });
+    assert_eq!(blob, BlobId { number: created.blob, random: 5 });
 
     let reported = chunk(0, CHUNK, 0, &[1, 2]);
     let late = |random| LateReport {
@@ -274,10 +277,10 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
     };
     let reports =
         |random| RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports: vec![late(random)] };
-    let commit = commit_request(created.file, 1, u64::from(CHUNK), vec![]);
+    let commit = finished(created.blob, 1, u64::from(CHUNK), vec![]);
     machine.apply(reports(6)).unwrap();
-    assert_eq!(machine.apply(commit.clone()), Err(Refusal::Incomplete { reported: 0, expected: 1 }));
+    assert_eq!(machine.commit(commit.clone()), Err(Refusal::Incomplete { reported: 0, expected: 1 }));
     machine.apply(reports(5)).unwrap();
-    machine.apply(commit).unwrap();
-    assert_eq!(machine.locate(created.file)[0].blob, blob);
+    machine.commit(commit).unwrap();
+    assert_eq!(machine.locate(created.blob)[0].blob, blob);
 }

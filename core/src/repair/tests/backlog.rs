@@ -4,27 +4,27 @@ use super::*;
 use crate::limit::{REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_VERIFIES_MAX};
 use std::collections::VecDeque;
 
-fn files(places: Vec<GroupId>) -> Vec<u64> {
-    places.iter().map(|(file, _)| file.0).collect()
+fn blobs(places: Vec<GroupId>) -> Vec<u64> {
+    places.iter().map(|(blob, _)| blob.0).collect()
 }
 
-fn place(file: u64) -> GroupId {
-    (FileId(file), GroupIndex(0))
+fn place(blob: u64) -> GroupId {
+    (BlobNumber(blob), GroupIndex(0))
 }
 
 /// Returns a group with one chunk that has these copies, and what the group needs while node 3 is dead.
-fn noted(file: u64, copies: &[CopyFacts]) -> (GroupFacts, GroupNeeds) {
+fn noted(blob: u64, copies: &[CopyFacts]) -> (GroupFacts, GroupNeeds) {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
-    let (group, _) = group(file, vec![chunk(file, 0, copies)]);
+    let (group, _) = group(blob, vec![chunk(blob, 0, copies)]);
     let needs = assess(&group, &nodes);
     (group, needs)
 }
 
-/// Returns a full backlog. The chunks of file 1000 and all later files have these copies.
+/// Returns a full backlog. The chunks of blob 1000 and all later blobs have these copies.
 fn full(copies: &[CopyFacts]) -> RepairBacklog {
     let mut backlog = RepairBacklog::default();
-    for file in (1000..).take(REPAIR_BACKLOG_MAX) {
-        let (group, needs) = noted(file, copies);
+    for blob in (1000..).take(REPAIR_BACKLOG_MAX) {
+        let (group, needs) = noted(blob, copies);
         assert!(backlog.note(&group, needs, HOUR).is_some());
     }
     assert!(backlog.is_full());
@@ -45,12 +45,12 @@ fn the_most_urgent_due_groups_come_first() {
     for group in &groups {
         assert_eq!(backlog.note(group, assess(group, &nodes), HOUR), Some(HOUR));
     }
-    assert_eq!(files(backlog.due(HOUR, 9)), [2, 1, 3, 4], "one, two and no copies left");
-    assert_eq!(files(backlog.due(HOUR, 1)), [2]);
+    assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3, 4], "one, two and no copies left");
+    assert_eq!(blobs(backlog.due(HOUR, 1)), [2]);
     let later = HOUR + Duration::from_secs(5);
-    backlog.planned((FileId(4), GroupIndex(0)), Some((WaitReason::NoCopyLeft, 1)), later);
-    assert_eq!(files(backlog.due(HOUR, 9)), [2, 1, 3], "what waits lets others by");
-    assert_eq!(files(backlog.due(later, 9)), [2, 1, 3, 4]);
+    backlog.planned((BlobNumber(4), GroupIndex(0)), Some((WaitReason::NoCopyLeft, 1)), later);
+    assert_eq!(blobs(backlog.due(HOUR, 9)), [2, 1, 3], "what waits lets others by");
+    assert_eq!(blobs(backlog.due(later, 9)), [2, 1, 3, 4]);
     assert_eq!(backlog.waits(), BTreeMap::from([(WaitReason::NoCopyLeft, 1)]));
     let missing: u32 = backlog.needs().map(|needs| needs.copies_missing).sum();
     assert_eq!(missing, 1 + 2 + 1 + 3);
@@ -58,20 +58,20 @@ fn the_most_urgent_due_groups_come_first() {
     let back = self::nodes(&[alive(), alive(), dead, alive()]);
     for group in &groups {
         let since = backlog.note(group, assess(group, &back), later);
-        assert_eq!(since.is_some(), group.file != FileId(1));
+        assert_eq!(since.is_some(), group.blob != BlobNumber(1));
         assert!(since.is_none_or(|since| since == HOUR));
     }
     backlog.hurry_all(HOUR);
-    assert_eq!(files(backlog.due(HOUR, 9)), [4, 2, 3]);
+    assert_eq!(blobs(backlog.due(HOUR, 9)), [4, 2, 3]);
 }
 
 #[test]
 fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
     let facts = nodes(&[alive(), alive(), alive(), with_health(Health::Dead), with_health(Health::Dead)]);
-    let all = |file, copies: &[CopyFacts]| group(file, (0..16).map(|index| chunk(file, index, copies)).collect()).0;
+    let all = |blob, copies: &[CopyFacts]| group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0;
     // Node 1 has the only copy of 96 chunks, which need 192 new copies. It can have 128 orders at a time.
-    let mut groups: Vec<GroupFacts> = (1..=6).map(|file| all(file, &[on(1), on(4), on(5)])).collect();
-    groups.extend((7..=12).map(|file| all(file, &[on(1), on(2), on(4)])));
+    let mut groups: Vec<GroupFacts> = (1..=6).map(|blob| all(blob, &[on(1), on(4), on(5)])).collect();
+    groups.extend((7..=12).map(|blob| all(blob, &[on(1), on(2), on(4)])));
     let (mut backlog, mut leases) = (RepairBacklog::default(), OrderLeases::default());
     for group in &mut groups {
         group.chunks.iter_mut().for_each(|chunk| chunk.length = 1);
@@ -81,27 +81,27 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
     for _ in 0..32 {
         leases.begin_round();
         let due = backlog.due(HOUR, 256);
-        let due = groups.iter().filter(|group| due.contains(&(group.file, group.group)));
+        let due = groups.iter().filter(|group| due.contains(&(group.blob, group.group)));
         let due: Vec<_> = due.map(|group| (group.clone(), Duration::ZERO)).collect();
         let plan = plan_for(&due, &facts, &mut leases);
         let waits = plan.waits();
         for (group, _) in &due {
-            let place = (group.file, group.group);
+            let place = (group.blob, group.group);
             backlog.planned(place, waits.get(&place).copied(), HOUR * 2);
         }
         in_progress.extend(plan.orders);
         let of_node_1 = in_progress.iter().filter(|(source, _)| *source == NodeId(1));
-        let is_urgent = |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.file <= FileId(6);
+        let is_urgent = |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(6);
         assert!(of_node_1.clone().all(|(_, task)| is_urgent(task)), "node 1 makes the urgent copies");
         assert_eq!(of_node_1.count(), 128);
         // The most urgent copy finishes, and the least urgent one.
         for (node, task) in [in_progress.pop_front().unwrap(), in_progress.pop_back().unwrap()] {
             let done = receipt(&task, OrderOutcome::Done { read_back: Digest::of(b"") });
             leases.settle(node, &done, HOUR);
-            let group = groups.iter_mut().find(|group| group.file == done.chunk.blob.file).unwrap();
+            let group = groups.iter_mut().find(|group| group.blob == done.chunk.blob.number).unwrap();
             let chunk = &mut group.chunks[done.chunk.index.0 as usize];
             chunk.copies.push(on(done.copy.unwrap().target.0));
-            backlog.hurry((done.chunk.blob.file, done.chunk.index.group()), HOUR);
+            backlog.hurry((done.chunk.blob.number, done.chunk.index.group()), HOUR);
         }
     }
 }
@@ -116,7 +116,7 @@ fn a_full_backlog_replaces_its_least_urgent_group() {
         assert_eq!(backlog.note(&group, needs, HOUR), None, "it is found again by the next sweep");
         let (group, needs) = noted(2, more_urgent);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
-        assert_eq!(files(backlog.due(HOUR, 1)), [2]);
+        assert_eq!(blobs(backlog.due(HOUR, 1)), [2]);
         assert_eq!(backlog.needs().count(), REPAIR_BACKLOG_MAX, "another one has given way");
     }
 }
@@ -125,14 +125,14 @@ fn a_full_backlog_replaces_its_least_urgent_group() {
 fn groups_that_cannot_be_repaired_come_last_until_a_node_returns() {
     let mut backlog = full(&[on(1)]);
     let stuck = Some((WaitReason::NoTarget, 1));
-    for file in (1000..).take(REPAIR_BACKLOG_MAX) {
-        backlog.planned(place(file), stuck, HOUR);
+    for blob in (1000..).take(REPAIR_BACKLOG_MAX) {
+        backlog.planned(place(blob), stuck, HOUR);
     }
     let (group, needs) = noted(1, &[on(1), on(2)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
-    assert_eq!(files(backlog.due(HOUR, 2)), [1, 1000]);
+    assert_eq!(blobs(backlog.due(HOUR, 2)), [1, 1000]);
     backlog.hurry_all(HOUR);
-    assert_eq!(files(backlog.due(HOUR, 2)), [1000, 1001], "they have fewer copies");
+    assert_eq!(blobs(backlog.due(HOUR, 2)), [1000, 1001], "they have fewer copies");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn groups_without_a_live_copy_do_not_delay_others() {
     backlog.forget(place(1000));
     let (group, needs) = noted(1, &[on(1), on(2), on(3)]);
     assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
-    assert_eq!(files(backlog.due(HOUR, 256))[..2], [1, 1001]);
+    assert_eq!(blobs(backlog.due(HOUR, 256))[..2], [1, 1001]);
 }
 
 #[test]
@@ -149,28 +149,28 @@ fn a_quarter_of_each_selection_goes_to_the_groups_due_longest() {
     let mut backlog = RepairBacklog::default();
     let (group, needs) = noted(1, &[on(1), on(2)]);
     assert!(backlog.note(&group, needs, HOUR).is_some());
-    for file in 1000..1020 {
-        let (group, needs) = noted(file, &[on(1)]);
-        assert!(backlog.note(&group, needs, HOUR + Duration::from_secs(file)).is_some());
+    for blob in 1000..1020 {
+        let (group, needs) = noted(blob, &[on(1)]);
+        assert!(backlog.note(&group, needs, HOUR + Duration::from_secs(blob)).is_some());
     }
-    assert_eq!(files(backlog.due(HOUR * 2, 4)), [1000, 1001, 1002, 1]);
+    assert_eq!(blobs(backlog.due(HOUR * 2, 4)), [1000, 1001, 1002, 1]);
 }
 
 #[test]
 fn groups_that_only_need_verification_have_a_limit_of_their_own() {
     let mut backlog = RepairBacklog::default();
     let touched = [CopyFacts { verified: true, ..on(1) }, on(2), on(4)];
-    let kept = (1..).take(REPAIR_BACKLOG_MAX).filter(|file| {
-        let (group, needs) = noted(*file, &touched);
+    let kept = (1..).take(REPAIR_BACKLOG_MAX).filter(|blob| {
+        let (group, needs) = noted(*blob, &touched);
         backlog.note(&group, needs, HOUR).is_some()
     });
     assert_eq!(kept.count(), REPAIR_BACKLOG_VERIFIES_MAX);
     // Known groups can be updated, and removed groups make space.
-    for file in 1..3 {
-        let (group, needs) = noted(file, &touched);
+    for blob in 1..3 {
+        let (group, needs) = noted(blob, &touched);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
-        backlog.forget(place(file));
-        let (group, needs) = noted(file + 9_000, &touched);
+        backlog.forget(place(blob));
+        let (group, needs) = noted(blob + 9_000, &touched);
         assert_eq!(backlog.note(&group, needs, HOUR), Some(HOUR));
     }
 }
@@ -201,8 +201,8 @@ fn chunks_without_a_copy_are_counted_separately() {
 #[test]
 fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
     let nodes = nodes(&[alive(), alive(), alive(), with_health(Health::Dead)]);
-    let removed = |file, copies: &[CopyFacts]| {
-        let (facts, since) = group(file, vec![chunk(file, 0, copies)]);
+    let removed = |blob, copies: &[CopyFacts]| {
+        let (facts, since) = group(blob, vec![chunk(blob, 0, copies)]);
         (GroupFacts { purpose: FileStatus::Removed, ..facts }, since)
     };
     let unavailable = GroupNeeds { removed: true, removed_without_copy: true, ..GroupNeeds::default() };
@@ -212,17 +212,17 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
     for (facts, _) in &groups {
         let _ = backlog.note(facts, assess(facts, &nodes), HOUR);
     }
-    assert_eq!(backlog.due(HOUR, 9), [place(2), place(1), place(3)], "a node with a copy of file 3 may return");
+    assert_eq!(backlog.due(HOUR, 9), [place(2), place(1), place(3)], "a node with a copy of blob 3 may return");
     let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
-    let order: Vec<u64> = copies(&plan).iter().map(|(_, chunk, _)| chunk.blob.file.0).collect();
+    let order: Vec<u64> = copies(&plan).iter().map(|(_, chunk, _)| chunk.blob.number.0).collect();
     assert_eq!((order, reasons(&plan)), (vec![2, 2, 1, 1], vec![]));
 }
 
 #[test]
 fn a_file_is_counted_once_for_all_its_groups() {
     let mut backlog = RepairBacklog::default();
-    for (file, index, copies) in [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])] {
-        let (facts, needs) = noted(file, &copies);
+    for (blob, index, copies) in [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])] {
+        let (facts, needs) = noted(blob, &copies);
         let _ = backlog.note(&GroupFacts { group: GroupIndex(index), ..facts }, needs, HOUR);
     }
     assert_eq!(backlog.files_with(|needs| needs.chunks_below > 0), 2);

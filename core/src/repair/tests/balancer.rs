@@ -42,8 +42,8 @@ proptest! {
     #[test]
     fn moves_end_with_spread_copies_and_balanced_zones(zones in prop::collection::vec(0..4_u64, 4..9)) {
         let mut nodes = in_zones(&zones);
-        let file = |file| group(file, vec![chunk(file, 0, &[on(1), on(2), on(3)])]).0;
-        let mut groups: Vec<GroupFacts> = (1..=40).map(file).collect();
+        let blob = |blob| group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])]).0;
+        let mut groups: Vec<GroupFacts> = (1..=40).map(blob).collect();
         prop_assert!(balance(&mut groups, &mut nodes));
         for copies in groups.iter().map(|group| &group.chunks[0].copies) {
             let used: BTreeSet<u64> = copies.iter().map(|copy| nodes[&copy.node].domains.0[0]).collect();

@@ -121,10 +121,10 @@ fn finished_copies_make_space_for_the_next_round() {
     let nodes = nodes(&[alive(); 64]);
     let mut leases = OrderLeases::default();
     let mut orders = Vec::new();
-    for file in 1.. {
-        let holder = on(file % 64 + 1);
-        let chunks = (0..16).map(|index| ChunkFacts { length: 1, ..chunk(file, index, &[holder]) }).collect();
-        let plan = plan_for(&[group(file, chunks)], &nodes, &mut leases);
+    for blob in 1.. {
+        let holder = on(blob % 64 + 1);
+        let chunks = (0..16).map(|index| ChunkFacts { length: 1, ..chunk(blob, index, &[holder]) }).collect();
+        let plan = plan_for(&[group(blob, chunks)], &nodes, &mut leases);
         let is_full = reasons(&plan).contains(&WaitReason::ClusterBusy);
         orders.extend(plan.orders);
         if is_full {

@@ -87,11 +87,11 @@ fn an_order_that_is_planned_twice_is_queued_once() {
 #[test]
 fn replies_have_a_limited_number_of_orders_and_dead_nodes_get_none() {
     let (mut nodes, mut leases, mut outbox) = planned(1);
-    for file in 100.. {
+    for blob in 100.. {
         if outbox.waiting(NodeId(1)) > ORDERS_PER_HEARTBEAT_MAX {
             break;
         }
-        let ChunkFacts { chunk, epoch, checksum, .. } = chunk(file, 0, &[]);
+        let ChunkFacts { chunk, epoch, checksum, .. } = chunk(blob, 0, &[]);
         leases.grant_verify(chunk, (NodeId(1), Incarnation(1)), 9, HOUR);
         let task = OrderTask::Verify { chunk, epoch, checksum };
         outbox.put(NodeId(1), Order { mark: mark(7), task, token: None }, HOUR);

@@ -45,11 +45,13 @@ fn a_new_leader_plans_nothing_until_it_knows_the_nodes() {
 fn chunks_with_the_fewest_copies_come_first() {
     let dead = with_health(Health::Dead);
     let nodes = nodes(&[alive(), dead, dead, alive(), alive()]);
-    let two = |file| chunk(file, 0, &[on(1), on(2), on(4)]);
-    let one = |file| chunk(file, 0, &[on(1), on(2), on(3)]);
+    let two = |blob| chunk(blob, 0, &[on(1), on(2), on(4)]);
+    let one = |blob| chunk(blob, 0, &[on(1), on(2), on(3)]);
     let groups = [group(1, vec![two(1)]), group(2, vec![one(2)]), group(3, vec![two(3)]), group(4, vec![one(4)])];
-    let order: Vec<u64> =
-        copies(&plan_for(&groups, &nodes, &mut OrderLeases::default())).iter().map(|copy| copy.1.blob.file.0).collect();
+    let order: Vec<u64> = copies(&plan_for(&groups, &nodes, &mut OrderLeases::default()))
+        .iter()
+        .map(|copy| copy.1.blob.number.0)
+        .collect();
     assert_eq!(order, [2, 2, 4, 4, 1, 3]);
 }
 
@@ -145,10 +147,10 @@ fn each_source_and_target_has_a_limit() {
     assert_eq!(copies(&plan).len(), large, "one source");
     assert!(reasons(&plan).iter().all(|why| *why == WaitReason::SourcesBusy));
     // A node gets many small copies, or one that exceeds the limit.
-    let sized = |file, length| {
-        group(file, (0..16).map(|index| ChunkFacts { length, ..chunk(file, index, &[on(1), on(2)]) }).collect())
+    let sized = |blob, length| {
+        group(blob, (0..16).map(|index| ChunkFacts { length, ..chunk(blob, index, &[on(1), on(2)]) }).collect())
     };
-    let small: Vec<_> = (1..=10).map(|file| sized(file, 1 << 16)).collect();
+    let small: Vec<_> = (1..=10).map(|blob| sized(blob, 1 << 16)).collect();
     let plan = plan_for(&small, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), REPAIR_COPIES_PER_NODE_MAX);
     let plan = plan_for(&[sized(1, u32::MAX)], &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
@@ -181,9 +183,9 @@ fn a_node_checks_many_small_copies_or_a_few_large_ones_at_once() {
     let checked = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), alive()]);
     for (length, expected) in [(1 << 16, REPAIR_COPIES_PER_NODE_MAX), (64 << 20, REPAIR_VERIFIES_PER_NODE_MIN)] {
-        let sized = |file, index| ChunkFacts { length, ..chunk(file, index, &[checked, on(2), on(3)]) };
+        let sized = |blob, index| ChunkFacts { length, ..chunk(blob, index, &[checked, on(2), on(3)]) };
         let groups: Vec<_> =
-            (1..=10).map(|file| group(file, (0..16).map(|index| sized(file, index)).collect())).collect();
+            (1..=10).map(|blob| group(blob, (0..16).map(|index| sized(blob, index)).collect())).collect();
         let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
         assert_eq!(verifies(&plan).iter().filter(|(node, _)| *node == 2).count(), expected);
     }

@@ -38,10 +38,10 @@ fn groups() -> impl Strategy<Value = Vec<(GroupFacts, Duration)>> {
     ];
     let one = (purpose, vec(copies_of_one(), 1..16), prop::bool::weighted(0.8), 1_u8..5);
     vec(one, 1..12).prop_map(|groups| {
-        let one = |(file, parts): (u64, Parts)| {
+        let one = |(blob, parts): (u64, Parts)| {
             let (purpose, chunks, is_old, replication) = parts;
-            let chunks = (0..).zip(&chunks).map(|(index, copies)| chunk(file, index, copies)).collect();
-            let (facts, _) = group(file, chunks);
+            let chunks = (0..).zip(&chunks).map(|(index, copies)| chunk(blob, index, copies)).collect();
+            let (facts, _) = group(blob, chunks);
             (GroupFacts { purpose, replication, ..facts }, if is_old { Duration::ZERO } else { HOUR })
         };
         (1..).zip(groups).map(one).collect()

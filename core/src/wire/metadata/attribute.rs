@@ -21,10 +21,15 @@ pub struct FileOwner {
 pub struct AttributeChange {
     /// The modification time.
     pub modified: Option<FileTime>,
+    /// The access time.
+    pub accessed: Option<FileTime>,
     /// The permissions.
     pub mode: Option<FileMode>,
     /// The user and the group.
     pub owner: Option<FileOwner>,
+    /// True if the file loses the bits that give privileges, as after a write by an unprivileged program. The cluster does this,
+    /// because a client may not know the present mode.
+    pub clears_set_id: bool,
 }
 
 impl AttributeChange {
@@ -32,14 +37,26 @@ impl AttributeChange {
     #[must_use]
     pub fn apply(self, old: FileAttributes) -> FileAttributes {
         let modified = self.modified.unwrap_or(old.modified);
-        FileAttributes { modified, mode: self.mode.or(old.mode), owner: self.owner.or(old.owner), ..old }
+        FileAttributes {
+            modified,
+            accessed: self.accessed.or(old.accessed),
+            mode: self.mode.or(old.mode).map(|mode| if self.clears_set_id { mode.unprivileged() } else { mode }),
+            owner: self.owner.or(old.owner),
+            ..old
+        }
     }
 
     /// Returns the change that has the effect of this one and then of `later`.
     #[must_use]
     pub fn then(self, later: AttributeChange) -> AttributeChange {
         let modified = later.modified.or(self.modified);
-        AttributeChange { modified, mode: later.mode.or(self.mode), owner: later.owner.or(self.owner) }
+        AttributeChange {
+            modified,
+            accessed: later.accessed.or(self.accessed),
+            mode: later.mode.or(self.mode),
+            owner: later.owner.or(self.owner),
+            clears_set_id: later.clears_set_id || self.clears_set_id && later.mode.is_none(),
+        }
     }
 }
 
@@ -80,10 +97,29 @@ impl ExtendedAttributes {
 /// Changes the attributes of a file or directory. The directory then stays when it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAttributes {
-    /// The name of a file or directory, or the id of a file that has a name.
+    /// The file or directory.
     pub target: FileTarget,
     /// The new time, permissions and owner.
     pub change: AttributeChange,
     /// The extended attribute to change, if any.
     pub extended: Option<ExtendedChange>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_clears_set_id_bits_of_the_present_mode_unless_a_chmod_follows() {
+        let write = AttributeChange { clears_set_id: true, ..AttributeChange::default() };
+        let after = |change: AttributeChange, mode: u32| {
+            change.apply(FileAttributes { mode: Some(mode.into()), ..FileTime(0).into() }).mode.map(u32::from)
+        };
+        assert_eq!(
+            [0o6755, 0o6745, 0o1777, 0o600].map(|mode| after(write, mode)),
+            [0o755, 0o2745, 0o1777, 0o600].map(Some)
+        );
+        let chmod = AttributeChange { mode: Some(0o4711.into()), ..AttributeChange::default() };
+        assert_eq!([write.then(chmod), chmod.then(write)].map(|change| after(change, 0)), [Some(0o4711), Some(0o711)]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Requests with which operators find out what the cluster has decided, and why.
 
-use crate::id::{ChunkIndex, FileId, NodeId};
+use crate::id::{BlobNumber, ChunkIndex, NodeId};
 use crate::meta::ReceiptRecord;
 use crate::repair::ChunkExplanation;
 use crate::time::WallTime;
@@ -30,7 +30,7 @@ pub struct ListEvents {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReceiptFilter {
     /// Those about a chunk.
-    Chunk(FileId, ChunkIndex),
+    Chunk(BlobNumber, ChunkIndex),
     /// Those about copies that a storage node has sent, received or lost.
     Node(NodeId),
 }
@@ -53,11 +53,11 @@ pub struct FoundReceipts {
     pub before: Option<u64>,
 }
 
-/// Explains which of the next chunks of a content is in the worst state.
+/// Explains which of the next chunks of a blob is in the worst state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainChunks {
-    /// The file version for which the chunks were uploaded.
-    pub content: FileId,
+    /// The blob that has the chunks.
+    pub blob: BlobNumber,
     /// The first chunk to look at.
     pub first: ChunkIndex,
     /// The last chunk to look at.

@@ -1,8 +1,9 @@
-//! Requests about committed files.
+//! Requests about files.
 
-use super::{ExtendedAttributes, FileOwner, Lineage, Replace, Revision};
+use super::{ExtendedAttributes, FileOwner, FileTarget};
 use crate::checksum::Digest;
-use crate::id::{BlobId, Epoch, FileId, GroupIndex, NodeId};
+use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId};
+use crate::id::{CommitNumber, InodeId, Revision};
 use crate::mask::ChunkMask;
 use crate::name::FileName;
 use crate::time::{FileTime, WallTime};
@@ -12,28 +13,34 @@ use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display, Formatter};
 
-/// The metadata of a committed file.
+/// The metadata of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileInfo {
-    /// The id of this file version.
-    pub file: FileId,
-    /// The name of the file.
+    /// The identity of the file.
+    pub inode: InodeId,
+    /// The name in the request, or below the start directory of a listing. For a request with an id, a whole name that the file
+    /// has, or had last.
     pub name: FileName,
+    /// The last change of its bytes.
+    pub commit: CommitNumber,
     /// The size of the file in bytes.
     pub size: u64,
-    /// The size of each chunk except the last one.
+    /// The chunk size of the upload that created this version.
     pub chunk_size: ChunkSize,
     /// The number of copies that each chunk should have.
     pub replication: u8,
-    /// The attributes of the source file.
+    /// The type, times, permissions and owner.
     pub attributes: FileAttributes,
-    /// Number of extents, if the bytes of the file were not uploaded at once; otherwise zero. [`ListExtents`] returns
-    /// them.
+    /// When anything about the inode changed last (ctime). It rises with every change, and cannot be set.
+    pub changed: FileTime,
+    /// Number of names; zero in the trash.
+    pub links: u32,
+    /// The blob, if it is the whole file.
+    pub blob: Option<BlobNumber>,
+    /// Otherwise the number of extents, which [`ListExtents`] returns. Without both, all bytes are zero.
     pub extents: u32,
-    /// The size of the uploads that this version keeps stored, in bytes. Overwritten bytes count, and holes do not.
+    /// The size of the blobs that this version keeps stored, in bytes. Overwritten bytes count, and holes do not.
     pub stored_bytes: u64,
-    /// How this version relates to earlier ones.
-    pub lineage: Lineage,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
 }
@@ -42,39 +49,64 @@ impl FileInfo {
     /// Returns the id of the bytes that this metadata describes.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        Revision { file: self.file, extents: self.extents, size: self.size, last_edit: self.lineage.last_edit }
-    }
-
-    /// Returns the id of the first version of the file. It stays the same when the file is edited or moved.
-    #[must_use]
-    pub fn origin(&self) -> FileId {
-        self.lineage.origin.unwrap_or(self.file)
+        Revision { inode: self.inode, commit: self.commit }
     }
 }
 
-/// The attributes of a source file, which downloads restore.
+/// The attributes that a client can give to a file or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileAttributes {
-    /// The modification time of the source file.
+    /// The type of a file. It never changes, and is `Regular` for a directory.
+    pub file_type: FileType,
+    /// The modification time.
     pub modified: FileTime,
-    /// The permissions of the source file. Absent if there was no source file.
+    /// The access time, if a client has set it. Reads do not change it.
+    pub accessed: Option<FileTime>,
+    /// The permissions. Absent if there was no source file.
     pub mode: Option<FileMode>,
-    /// True if the source is a symbolic link. The content of the file is then the target of the link.
-    pub is_link: bool,
     /// The owner. Absent unless a mount has set it.
     pub owner: Option<FileOwner>,
 }
 
-/// The permissions of a file or directory for its owner, its group and others, and the sticky bit: the lowest ten bits of
-/// its mode. The other bits, such as set-user-ID, are never stored, because they would let one user run programs as
-/// another one.
+/// What an inode is that is not a directory: inode(7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum FileType {
+    /// A file with bytes.
+    Regular,
+    /// A symbolic link. Its bytes are the target.
+    Symlink,
+    /// A named pipe.
+    Fifo,
+    /// The name of a socket.
+    Socket,
+    /// A character device with this number (`st_rdev`).
+    CharacterDevice(u64),
+    /// A block device with this number.
+    BlockDevice(u64),
+}
+
+/// The permissions of a file or directory, with the sticky, set-group-ID and set-user-ID bits: the lowest twelve bits of its mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "u32")]
 pub struct FileMode(u32);
 
 impl From<u32> for FileMode {
     fn from(mode: u32) -> FileMode {
-        FileMode(mode & 0o1777)
+        FileMode(mode & 0o7777)
+    }
+}
+
+impl FileMode {
+    /// Returns the mode without the bits that give privileges. Set-group-ID gives none unless the group can execute: inode(7).
+    #[must_use]
+    pub fn unprivileged(self) -> FileMode {
+        FileMode(self.0 & if self.0 & 0o010 == 0 { 0o3777 } else { 0o1777 })
+    }
+
+    /// Returns the mode without set-user-ID and set-group-ID, which let one user run a program as another one.
+    #[must_use]
+    pub fn without_set_id(self) -> FileMode {
+        FileMode(self.0 & 0o1777)
     }
 }
 
@@ -93,33 +125,28 @@ impl Display for FileMode {
 impl From<WallTime> for FileAttributes {
     /// Returns the attributes of content that has no source file and was written at this time.
     fn from(written: WallTime) -> FileAttributes {
-        FileAttributes { modified: written.into(), mode: None, is_link: false, owner: None }
+        FileTime::from(written).into()
     }
 }
 
-/// Identifies a file in a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FileTarget {
-    /// The file that currently has this name.
-    Name(FileName),
-    /// The file version with this id.
-    Id(FileId),
+impl From<FileTime> for FileAttributes {
+    fn from(modified: FileTime) -> FileAttributes {
+        FileAttributes { file_type: FileType::Regular, modified, accessed: None, mode: None, owner: None }
+    }
 }
 
-/// Requests the metadata of a committed file.
+/// Requests the metadata of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatFile {
     /// The name or the id of the file.
     pub target: FileTarget,
 }
 
-/// Requests the extents of a file.
+/// Requests the extents of a revision. After a merge there are others, with the same bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListExtents {
-    /// The id of the file version.
-    pub file: FileId,
-    /// [`FileInfo::extents`] of the revision to read; absent for the current one.
-    pub extents: Option<u32>,
+    /// It can be read for at least [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS) after the next change, unless it is purged.
+    pub revision: Revision,
 }
 
 /// The extents of a file.
@@ -134,36 +161,25 @@ pub struct ExtentList {
 pub struct Extent {
     /// Offset of the first byte in the file.
     pub offset: u64,
-    /// The file version for which the bytes were uploaded.
-    pub content: FileId,
-    /// Number of bytes that were uploaded for that version. The file may have only a part of them.
-    pub content_size: u64,
-    /// The size of each chunk of that content, except the last one.
+    /// The blob that has the bytes.
+    pub blob: BlobNumber,
+    /// The size of the blob in bytes. The file may have only a part of them.
+    pub blob_size: u64,
+    /// The size of each chunk of the blob, except the last one.
     pub chunk_size: ChunkSize,
-    /// Offset of the first byte in that content.
+    /// Offset of the first byte in the blob.
     pub from: u64,
     /// Number of bytes.
     pub length: u64,
 }
 
-/// Creates a file with the bytes of another one, without transferring them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyFile {
-    /// The file to copy.
-    pub from: FileTarget,
-    /// The name of the copy.
-    pub to: FileName,
-    /// Whether the copy can replace an existing file: [`Replace::Never`] or [`Replace::Any`].
-    pub replace: Replace,
-}
-
-/// Asks which storage nodes have the chunks of a file, for consecutive groups of chunks.
+/// Asks which storage nodes have the chunks of a blob, for consecutive groups of chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateGroups {
-    /// The id of the file version.
-    pub file: FileId,
-    /// The content whose chunks are requested: `file` itself, or one of its extents' [`Extent::content`].
-    pub content: FileId,
+    /// The file that is read.
+    pub inode: InodeId,
+    /// A blob that a version of the file uses. If none that can be read does any more, the reader lists the extents again.
+    pub blob: BlobNumber,
     /// The first group to return. A group has up to 16 consecutive chunks.
     pub first: GroupIndex,
     /// Maximum number of groups on the page, up to [`LOCATE_PAGE_MAX`](crate::limit::LOCATE_PAGE_MAX).
@@ -184,9 +200,9 @@ pub struct GroupPage {
 /// The storage nodes that have the chunks of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupLocations {
-    /// The content that the group is a part of.
+    /// The blob that the group is a part of.
     pub blob: BlobId,
-    /// The position of the group in its file, from zero.
+    /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
     /// The current epoch of the group. It increases when other storage nodes are assigned.
     pub epoch: Epoch,
@@ -224,42 +240,6 @@ impl GroupHolder {
     pub fn worth_trying(&self) -> ChunkMask {
         self.held.union(self.bad)
     }
-}
-
-/// Deletes a committed file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteFile {
-    /// The name or the id of the file to delete.
-    pub target: FileTarget,
-}
-
-/// Deletes several committed files that were listed. Returns the ids of those that it has deleted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteFiles {
-    /// A file is deleted only if its name still begins with this text. This protects files that were moved in the meantime.
-    pub prefix: String,
-    /// The ids of the files, at most [`DELETED_FILES_MAX`](crate::limit::DELETED_FILES_MAX).
-    pub files: Vec<FileId>,
-}
-
-/// Moves a file or a directory to another name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MoveName {
-    /// The current name of the file or directory.
-    pub from: FileName,
-    /// The new name of the file or directory.
-    pub to: FileName,
-    /// If true, a file can replace a file, and a directory can replace an empty directory.
-    pub replaces: bool,
-}
-
-/// The result of moving a file or directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MovedName {
-    /// A file was moved. This is the metadata of the file with its new name.
-    File(FileInfo),
-    /// A directory was moved.
-    Directory,
 }
 
 /// Looks up a file in order to read it. Saves [`LocateGroups`] for files with a single group of chunks.

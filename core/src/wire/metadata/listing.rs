@@ -1,13 +1,14 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{ExtendedAttributes, FileAttributes, FileInfo};
-use crate::id::FileId;
+use super::{ExtendedAttributes, FileAttributes, FileInfo, FileTarget};
+use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::FileName;
+use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Lists committed files, and the directories that users have created, in the bytewise order of their names. Other
+/// Lists files, and the directories that users have created, in the bytewise order of their names. Other
 /// directories are not listed, but the files in them are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListFiles {
@@ -23,6 +24,8 @@ pub struct ListFiles {
 /// Lists the files and directories directly below a prefix. Files in deeper directories are not listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListLevel {
+    /// The directory to which the prefix and all listed names are relative.
+    pub start: InodeId,
     /// Lists only files and directories whose names start with this text. The text can end in the middle of a name.
     pub prefix: String,
     /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
@@ -31,11 +34,11 @@ pub struct ListLevel {
     pub limit: u32,
 }
 
-/// Requests the file or directory with a name.
+/// Requests the file or directory with a name or an id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindEntry {
-    /// The name, without a slash at the end.
-    pub name: FileName,
+    /// What to find.
+    pub target: FileTarget,
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].
@@ -50,7 +53,7 @@ pub struct EntryPage {
 /// A file or directory in a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListEntry {
-    /// A committed file.
+    /// A file.
     File(FileInfo),
     /// A directory.
     Directory(DirectoryInfo),
@@ -59,18 +62,36 @@ pub enum ListEntry {
 /// The metadata of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryInfo {
-    /// The name of the directory, without a slash at the end.
+    /// The identity of the directory.
+    pub inode: InodeId,
+    /// The directory that contains it. That of the root is the root, and so is that of a directory in the trash.
+    pub parent: InodeId,
+    /// The name of the directory as in [`FileInfo::name`], without a slash at the end.
     pub name: FileName,
     /// Number of files and directories directly in the directory.
     pub entries: u64,
-    /// The attributes of a directory that a user has created. Absent if the directory exists only because of the files
-    /// below it.
-    pub attributes: Option<FileAttributes>,
+    /// Number of directories among these entries.
+    pub subdirectories: u64,
+    /// False if the directory exists only because of its entries, and disappears with the last one.
+    pub is_kept: bool,
+    /// The times, permissions and owner. The modification time rises when an entry is added or removed.
+    pub attributes: FileAttributes,
+    /// When anything about the inode changed last (ctime).
+    pub changed: FileTime,
     /// The extended attributes.
     pub extended: ExtendedAttributes,
 }
 
 impl ListEntry {
+    /// Returns the identity of the file or directory.
+    #[must_use]
+    pub fn inode(&self) -> InodeId {
+        match self {
+            ListEntry::File(info) => info.inode,
+            ListEntry::Directory(info) => info.inode,
+        }
+    }
+
     /// Returns the size of the name and the extended attributes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -90,8 +111,7 @@ impl ListEntry {
     }
 }
 
-/// Lists deleted and replaced files that can be restored, ordered by name. Those with the same name are listed latest
-/// first.
+/// Lists what is in the trash, ordered by [`ListEntry::text`]. Items with the same name are listed latest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDeleted {
     /// Lists only files whose names start with this text.
@@ -113,12 +133,16 @@ pub struct DeletedPage {
     pub next: Option<Vec<u8>>,
 }
 
-/// A deleted or replaced file that can be restored: by a copy of the file with this id.
+/// An item of the trash. [`MakeLink`](super::MakeLink) restores a removed name, and a copy of its revision an overwritten version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedFile {
-    /// The metadata of the file, with its last name.
-    pub info: FileInfo,
-    /// Whether the file was deleted, replaced or edited.
+    /// The file or directory, with the name that was removed.
+    pub entry: ListEntry,
+    /// The operation that has removed it.
+    pub operation: OperationId,
+    /// Counts all removals of the cluster, so that later ones have higher numbers.
+    pub number: u64,
+    /// Why it is in the trash.
     pub reason: RemovalReason,
     /// Time since the file was deleted or replaced, in milliseconds of cluster time.
     pub removed_ms: u64,
@@ -126,15 +150,15 @@ pub struct DeletedFile {
     pub left_ms: u64,
 }
 
-/// Why a file version has no name any more.
+/// Why something is in the trash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RemovalReason {
-    /// The file was deleted.
+    /// The name was removed.
     Deleted,
     /// The name belongs to another file.
     Replaced,
-    /// A range of the file was replaced. The name belongs to the version with the change. Drafts have this reason too.
-    Edited,
+    /// The file has kept its name, and all its bytes were replaced.
+    Overwritten,
 }
 
 impl fmt::Display for RemovalReason {
@@ -142,7 +166,7 @@ impl fmt::Display for RemovalReason {
         f.write_str(match self {
             RemovalReason::Deleted => "deleted",
             RemovalReason::Replaced => "replaced",
-            RemovalReason::Edited => "edited",
+            RemovalReason::Overwritten => "overwritten",
         })
     }
 }
@@ -153,7 +177,7 @@ pub struct ListUploads {
     /// Lists only uploads whose file names start with this text.
     pub prefix: String,
     /// Lists only uploads after this one, which is the last one of the previous page.
-    pub after: Option<(FileName, FileId)>,
+    pub after: Option<(FileName, BlobNumber)>,
     /// Maximum number of uploads on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u32,
 }
@@ -170,9 +194,9 @@ pub struct UploadList {
 /// An upload that is not committed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenUpload {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
-    /// The name that the file gets when the upload is committed.
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The whole name that the target had when the upload was opened.
     pub name: FileName,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,

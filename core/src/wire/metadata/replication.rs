@@ -1,25 +1,22 @@
 //! Requests about the number of copies of a file or directory.
 
-use crate::name::FileName;
-use crate::time::WallTime;
+use super::FileTarget;
 use serde::{Deserialize, Serialize};
 
 /// Changes the number of copies of a file, or of the files that are uploaded below a directory from now on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReplication {
-    /// The name of the file or directory.
-    pub name: FileName,
+    /// The file or directory.
+    pub target: FileTarget,
     /// The number of copies; absent for that of the directories above, or of the cluster.
     pub copies: Option<u8>,
-    /// The modification time for a directory that has none. With a number of copies, it stays when it is empty.
-    pub now: WallTime,
 }
 
 /// Reads the number of copies of a file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowReplication {
-    /// The name of the file or directory.
-    pub name: FileName,
+    /// The file or directory.
+    pub target: FileTarget,
 }
 
 /// The number of copies of a file, or of new files below a directory.

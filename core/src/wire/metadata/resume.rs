@@ -1,9 +1,9 @@
 //! Requests that resume an interrupted upload.
 
-use super::{FileAttributes, GroupPlacement, Replace};
+use super::{GroupPlacement, UploadTarget};
 use crate::checksum::Digest;
-use crate::id::{ChunkIndex, Epoch, FileId, GroupIndex, UploadNonce};
-use crate::name::FileName;
+use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, UploadNonce};
+use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
@@ -13,20 +13,18 @@ use serde::{Deserialize, Serialize};
 pub struct ResumeUpload {
     /// A random id of this run of the client. A retry with the same nonce returns the same upload.
     pub nonce: UploadNonce,
-    /// The name that the file gets when the upload is committed.
-    pub name: FileName,
+    /// What the bytes are meant for. The upload must have been opened for the same name.
+    pub target: UploadTarget,
     /// The size of the source file in bytes.
     pub size: u64,
-    /// The attributes of the source file. They replace those of the earlier run.
-    pub attributes: FileAttributes,
+    /// The modification time of the source file. It replaces that of the earlier run.
+    pub source_time: FileTime,
     /// True if the client compares all uploaded bytes with the source file. Then the modification time can differ.
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
     /// The number of copies of each chunk; that of the directory or cluster if absent.
     pub replication: Option<u8>,
-    /// Whether the upload can replace an existing file, as in [`CreateFile`](super::CreateFile).
-    pub replace: Replace,
 }
 
 /// The result of [`ResumeUpload`].
@@ -57,8 +55,8 @@ pub enum UploadDifference {
 /// An open upload that the caller has taken over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumedUpload {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
     /// The number of copies that each chunk should have.
     pub replication: u8,
     /// Number of chunk groups that already have assigned storage nodes.
@@ -70,8 +68,8 @@ pub struct ResumedUpload {
 /// Asks which chunks of an open upload are durable, for consecutive groups of chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateUpload {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
     /// The random id of the upload, which proves that the caller owns it.
     pub nonce: UploadNonce,
     /// The first group to return. A group has up to 16 consecutive chunks.

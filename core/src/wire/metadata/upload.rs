@@ -1,75 +1,56 @@
-//! Requests that upload a file: open the upload, assign storage nodes to its chunks, and commit the file.
+//! Requests that upload a blob: open the upload, and assign storage nodes to its chunks. A [`Commit`](super::Commit) ends it.
 
-use super::{Edit, FileAttributes};
+use super::FilePath;
 use crate::checksum::Digest;
-use crate::id::{BlobId, ChunkIndex, Epoch, FileId, GroupIndex, NodeId, UploadNonce};
+use crate::id::InodeId;
+use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::location::Domains;
-use crate::name::FileName;
 use crate::quorum::WriteQuorum;
+use crate::time::FileTime;
 use crate::token::{CopyProof, Permission, Token};
 use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
 
-/// Opens an upload. The reply has a new file id and the storage nodes for the first group of chunks.
+/// Opens an upload. The reply has the number of a new blob, and the storage nodes for its first group of chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateFile {
+pub struct CreateBlob {
     /// A random id of this upload. A retry with the same nonce returns the same upload.
     pub nonce: UploadNonce,
-    /// The name that the file gets when the upload is committed.
-    pub name: FileName,
+    /// What the bytes are meant for.
+    pub target: UploadTarget,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
-    /// The number of copies of each chunk; that of the directory or cluster if absent.
+    /// The number of copies of each chunk; that of the target if absent.
     pub replication: Option<u8>,
-    /// The size of the file in bytes, if known. An empty file needs no storage nodes.
+    /// The size of the blob in bytes, if known.
     pub size_hint: Option<u64>,
-    /// The attributes of the source file.
-    pub attributes: FileAttributes,
-    /// Whether the upload can replace an existing file.
-    pub replace: Replace,
+    /// The modification time of the source file; absent if no other client may resume the upload.
+    pub source_time: Option<FileTime>,
 }
 
-/// Whether an upload can replace a file that has its name when the upload is committed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Replace {
-    /// The commit succeeds only if the name is free.
-    Never,
-    /// Replaces the version that has the name when the upload is opened, but no later one, and only if nobody changes
-    /// it meanwhile (compare-and-swap). To replace a version that was read before, use [`Splice`].
-    Seen,
-    /// Replaces any version, so the last commit wins.
-    Any,
-    /// Appends the uploaded bytes to the file that has the name when the upload is committed. Creates the file if there
-    /// is none.
-    Append,
-    /// Replaces a range of a file by the uploaded bytes.
-    Splice(Splice),
-    /// The commit has an [`Edit`], which says where the bytes go. The name only selects the number of copies.
-    Edit,
-}
-
-/// A range of a file to replace. Bytes that are appended to the file meanwhile are kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Splice {
-    /// The file version that must have the name when the upload is committed (compare-and-swap).
-    pub version: FileId,
-    /// [`Lineage::last_edit`](super::Lineage::last_edit) of this version, which must not have changed either.
-    pub last_edit: Option<FileId>,
-    /// Offset of the first byte to replace.
-    pub offset: u64,
-    /// Number of bytes to replace. The upload can have more or fewer.
-    pub length: u64,
+/// What an upload is meant for. It selects the number of copies, names the upload in listings, and lets a hopeless one fail
+/// early. Only the commit decides where the bytes go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UploadTarget {
+    /// A new file, whose name must be free.
+    Create(FilePath),
+    /// A new file, which may replace another one.
+    Replace(FilePath),
+    /// The end of the file with this name, or a new file.
+    Append(FilePath),
+    /// This file.
+    Inode(InodeId),
 }
 
 /// The reply to a request to open an upload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreatedFile {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
+pub struct CreatedBlob {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
     /// The number of copies that each chunk should have.
     pub replication: u8,
-    /// The storage nodes for the first group of chunks; absent if the file is empty.
+    /// The storage nodes for the first group of chunks; absent if the blob is known to be empty.
     pub first_group: Option<GroupPlacement>,
 }
 
@@ -77,9 +58,9 @@ pub struct CreatedFile {
 /// this message, which the metadata leader has signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPlacement {
-    /// The content that the group is a part of.
+    /// The blob that the group is a part of.
     pub blob: BlobId,
-    /// The position of the group in its file, from zero.
+    /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
     /// The epoch of this placement. It increases when other storage nodes are assigned to the group.
     pub epoch: Epoch,
@@ -136,11 +117,11 @@ impl GroupPlacement {
 /// Requests storage nodes for a group of chunks, and reports durable chunks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateGroup {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
     /// The random id of the upload, which proves that the caller owns it.
     pub nonce: UploadNonce,
-    /// The position in the file of the group that needs storage nodes.
+    /// The position in the blob of the group that needs storage nodes.
     pub group: GroupIndex,
     /// The requested epoch: [`Epoch::FIRST`] for a new group, or the current epoch plus one to get other storage nodes.
     /// If the group has already reached this epoch, its current storage nodes are returned.
@@ -154,7 +135,7 @@ pub struct AllocateGroup {
 /// Reports chunks of one group that became durable in the same epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupReport {
-    /// The position of the group in its file, from zero.
+    /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
     /// The epoch in which the chunks were written. Each new assignment of storage nodes starts an epoch.
     pub epoch: Epoch,
@@ -165,7 +146,7 @@ pub struct GroupReport {
 /// Reports that a chunk is durable on enough storage nodes, as confirmed by the node that received it from the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkReport {
-    /// The position of the chunk in its file, from zero.
+    /// The position of the chunk in its blob, from zero.
     pub index: ChunkIndex,
     /// The length of the chunk in bytes.
     pub length: u32,
@@ -177,53 +158,62 @@ pub struct ChunkReport {
     pub proofs: Vec<CopyProof>,
 }
 
-/// Commits an upload, which makes the file visible under its name. All chunks must be durable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommitFile {
-    /// The id of the file version that the upload creates.
-    pub file: FileId,
-    /// The random id of the upload, which proves that the caller owns it.
-    pub nonce: UploadNonce,
-    /// The size of the file in bytes.
-    pub size: u64,
-    /// The chunks that became durable since the last request.
-    pub reports: Vec<GroupReport>,
-    /// Where the bytes go, for an upload with `Replace::Edit`.
-    pub edit: Option<Box<Edit>>,
-}
-
-/// Requests an id and storage nodes for a small file: one chunk of at most [`SMALL_FILE_BYTES_MAX`], or nothing. The client
-/// sends the chunk to its primary, and then stores the file with [`StoreFile`].
+/// Requests an id and storage nodes for a small blob: one chunk of at most [`SMALL_FILE_BYTES_MAX`]. Metadata does not change.
+/// The client sends the chunk to its primary, and then commits it as a [`SmallUpload`].
 ///
 /// [`SMALL_FILE_BYTES_MAX`]: crate::limit::SMALL_FILE_BYTES_MAX
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrepareFile {
-    /// The name and the properties of the file. [`Replace::Seen`] and [`Replace::Splice`] are not possible.
-    pub create: CreateFile,
+pub struct PrepareBlob {
+    /// What the bytes are meant for.
+    pub target: UploadTarget,
+    /// The chunk size of the file.
+    pub chunk_size: ChunkSize,
+    /// The number of copies of the chunk; that of the target if absent.
+    pub replication: Option<u8>,
+    /// The size of the chunk in bytes.
+    pub size: u32,
 }
 
-/// The reply to [`PrepareFile`].
+/// The reply to [`PrepareBlob`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PreparedFile {
+pub struct PreparedBlob {
     /// The number of copies that the chunk should have.
     pub replication: u8,
-    /// The storage nodes for the chunk; none if the file is empty. The id of the blob is that of the new file version.
+    /// The id of the new blob, and the storage nodes for its chunk.
     pub placement: GroupPlacement,
-    /// The signature of the metadata leader, for [`StoreFile`].
+    /// The signature of the metadata leader, for [`SmallUpload`].
     pub permit: Token,
 }
 
-/// Stores a small file under its name. Its chunk must be durable.
+/// The durable bytes that a client brings to a commit. At most one commit can use them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreFile {
-    /// The same as in [`PrepareFile`], but with the number of copies from [`PreparedFile`].
-    pub create: CreateFile,
-    /// The storage nodes from [`PreparedFile`].
-    pub placement: GroupPlacement,
-    /// The signature from [`PreparedFile`].
-    pub permit: Token,
-    /// The only chunk of the file; absent if the file is empty.
-    pub chunk: Option<ChunkReport>,
-    /// Where the bytes go, for an upload with `Replace::Edit`.
-    pub edit: Option<Box<Edit>>,
+pub enum UploadedBytes {
+    /// From [`CreateBlob`].
+    Open(FinishedUpload),
+    /// From [`PrepareBlob`].
+    Small(Box<SmallUpload>),
+}
+
+/// An open upload whose chunks are all durable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedUpload {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The random id of the upload, which proves that the caller owns it.
+    pub nonce: UploadNonce,
+    /// The size of the blob in bytes.
+    pub size: u64,
+    /// The chunks that became durable since the last request.
+    pub reports: Vec<GroupReport>,
+}
+
+/// A small blob whose chunk is durable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SmallUpload {
+    /// What the leader has replied to [`PrepareBlob`].
+    pub prepared: PreparedBlob,
+    /// The same as in [`PrepareBlob`].
+    pub chunk_size: ChunkSize,
+    /// The only chunk.
+    pub chunk: ChunkReport,
 }

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 const OWNER: Owner = Owner { store: StoreId(0x1111), mark: 0x2222 };
 
-fn key(file: u64, index: u32, epoch: u32) -> RecordKey {
-    let blob = BlobId { file: FileId(file), random: file ^ 0x0102_0304_0506_0708 };
+fn key(number: u64, index: u32, epoch: u32) -> RecordKey {
+    let blob = BlobId { number: BlobNumber(number), random: number ^ 0x0102_0304_0506_0708 };
     RecordKey { chunk: ChunkId { blob, index: ChunkIndex(index) }, epoch: Epoch(epoch) }
 }
 
@@ -67,13 +67,13 @@ fn a_header_is_valid_only_for_its_store_and_at_its_place() {
 proptest! {
     #[test]
     fn headers_survive_their_encoding(
-        file: u64, index: u32, epoch: u32, sequence: u64, segment: u32, offset: u64, dead: bool,
+        number: u64, index: u32, epoch: u32, sequence: u64, segment: u32, offset: u64, dead: bool,
         length in 1..=CHUNK_BYTES_MAX,
     ) {
         let header = Header {
             state: if dead { State::Dead } else { State::Live },
             owner: OWNER,
-            key: key(file, index, epoch),
+            key: key(number, index, epoch),
             layout: Layout::of(length),
             position: Position { segment, offset },
             sequence,

@@ -6,7 +6,7 @@ use crate::chunk_store::conformance::{chunk, content, get, open, open_with, put}
 use crate::chunk_store::record::PAGE_BYTES;
 use crate::chunk_store::segment::path;
 use crate::chunk_store::{BeginWrite, ChunkStore, StoreError, StoreSettings};
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch};
 use dfs_transport::world::World;
 
 /// Sizes of the chunks in bytes. The first four belong to one blob, and the others to the next one.
@@ -203,16 +203,17 @@ async fn a_segment_is_emptied_only_if_all_its_chunks_can_move() {
 async fn a_blob_is_deleted_with_all_its_chunks_and_epochs_and_no_others() {
     let world = World::production("test");
     let store = open(Machine::new().place(&world)).await;
-    let blob = BlobId { file: FileId(5), random: 7 };
+    let blob = BlobId { number: BlobNumber(5), random: 7 };
     let id = |index| ChunkId { blob, index: ChunkIndex(index) };
     for index in 0..600 {
         put(&store, id(index), Epoch(1 + index % 2), &[1; 10]).await.unwrap();
     }
-    let others = [(4, u64::MAX), (5, 6), (5, 8), (6, 0)].map(|(file, random)| BlobId { file: FileId(file), random });
+    let others =
+        [(4, u64::MAX), (5, 6), (5, 8), (6, 0)].map(|(number, random)| BlobId { number: BlobNumber(number), random });
     for blob in others {
         put(&store, ChunkId { blob, ..id(0) }, Epoch(1), &[2; 10]).await.unwrap();
     }
-    let absent = BlobId { file: FileId(1), random: 1 };
+    let absent = BlobId { number: BlobNumber(1), random: 1 };
     assert_eq!(store.delete(vec![absent, blob]).await, Ok((600, 600 * PAGE_BYTES)));
     assert_eq!(store.load().chunk_count, 4);
     for blob in others {

@@ -10,7 +10,7 @@ use crate::key_value::KeyValueStores;
 use crate::key_value::fjall::FjallStores;
 use crate::key_value::memory::MemoryStores;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, ChunkId, ChunkIndex, Epoch, FileId, Incarnation};
+use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, Incarnation};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta::Caller;
 use dfs_core::meta::{Entry, RecordCopies, Tick};
@@ -184,7 +184,7 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
     let site = Site::new();
     let mut log = site.open().await.unwrap();
     let report = LateReport {
-        chunk: ChunkId { blob: BlobId { file: FileId(1), random: 1 }, index: ChunkIndex(1) },
+        chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index: ChunkIndex(1) },
         epoch: Epoch(1),
         length: 1,
         checksum: Digest([7; 32]),

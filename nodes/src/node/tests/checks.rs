@@ -1,13 +1,9 @@
 //! Storage nodes check their copies when a client asks for it.
 
 use super::*;
-use dfs_core::id::RequestId;
 use dfs_core::settings::{SettingChange, SettingKey};
-use dfs_core::time::ClusterTime;
 use dfs_core::wire::chunk::{CheckCopies, CheckedCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::ChangeSettings;
-use dfs_core::wire::metadata::RequestKey;
-use dfs_engine::disk::directory::DirectoryDisk;
 use dfs_engine::disk::{DiskFile, DiskLock, DiskSpace};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -93,10 +89,7 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
     let client = cluster.client();
     client.wait_for_storage(1).await;
     let changes = vec![SettingChange { key: SettingKey::Replication, value: 1 }];
-    client
-        .call(&RequestKey { id: RequestId(1), first_tried: ClusterTime(0) }.of(ChangeSettings { changes }))
-        .await
-        .unwrap();
+    client.call(&key(u128::MAX).of(ChangeSettings { changes })).await.unwrap();
 
     let content = vec![7; 300_000];
     let (commit, first, to) = client.create("a", content.len()).await;

@@ -16,13 +16,13 @@ async fn a_range_of_a_file_is_replaced_in_one_step() {
     let client = client(&cluster);
     let content: Vec<u8> = (0..5_000_000_u32).map(|place| (place % 251) as u8).collect();
     let old = client.put("a", &content[..]).await.unwrap();
-    let new = client.splice(&old, 4_000_000..4_500_000, &b"new"[..]).await.unwrap();
-    let expected = [&content[..4_000_000], b"new", &content[4_500_000..]].concat();
-    assert_eq!(new.size, expected.len() as u64);
+    let new = client.overwrite(&old, 4_000_000, &b"new"[..]).await.unwrap();
+    let expected = [&content[..4_000_000], b"new", &content[4_000_003..]].concat();
+    assert_eq!((new.inode, new.size), (old.inode, old.size));
     assert!(client.get("a").await.unwrap() == expected);
     let part = client.read("a", 3_999_999..4_000_005).await.unwrap().read_all().await.unwrap();
     assert_eq!(part, expected[3_999_999..4_000_005]);
-    let refused = client.splice(&old, 0..1, &b"late"[..]).await;
+    let refused = client.overwrite(&old, 0, &b"late"[..]).await;
     assert!(matches!(refused, Err(ClientError::Replaced { .. })), "{refused:?}");
     drop((storage, metadata));
 }

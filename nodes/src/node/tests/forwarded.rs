@@ -1,7 +1,6 @@
 //! Requests that a metadata node forwards to the leader for a client.
 
 use super::*;
-use dfs_core::wire::metadata::RequestKey;
 use dfs_core::wire::metadata::{EntryPage, ForwardRequest, ListFiles, ServeForwarded};
 
 impl TestCluster {
@@ -32,9 +31,7 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     assert_eq!(cluster.list_as(client, &for_client(&list)).await, refused);
     // A metadata node may send this request, but a client may not.
     assert_eq!(cluster.list_as(follower, &for_client(&for_client(&list))).await, refused);
-    let (request, first_tried) = (dfs_core::id::RequestId(1), Default::default());
-    let remove =
-        RequestKey { id: request, first_tried }.of(dfs_core::wire::metadata::RemoveMetadataNode { node: NodeId(9) });
+    let remove = key(1).of(dfs_core::wire::metadata::RemoveMetadataNode { node: NodeId(9) });
     assert_eq!(cluster.list_as(follower, &for_client(&remove)).await, refused);
     let twice = cluster.list_as(follower, &for_client(&ForwardRequest::new(&list))).await;
     assert_eq!(twice, Err(CallError::Refused(Refusal::Malformed)));

@@ -58,3 +58,20 @@ fn a_working_directory_follows_its_renames() {
     };
     assert!(lists(&["old"]) && !lists(&[]) && !lists(&["old", "other"]));
 }
+
+#[test]
+fn the_names_of_a_file_have_one_inode_number_until_an_upload_replaces_one() {
+    let mut model = after(&[
+        (Client, Call::WriteFile("/f".into(), "a".into())),
+        (MountA, Call::Link("/f".into(), "/g".into())),
+        (MountB, Call::AppendFile("/g".into(), "b".into())),
+    ]);
+    let is = |model: &mut Model, path: &str, number| {
+        model.check(MountA, &Call::Identify(path.into()), &Ok(Reply::Inode(number))).is_ok()
+    };
+    assert!(is(&mut model, "/f", 7) && is(&mut model, "/g", 7) && !is(&mut model, "/g", 8));
+    assert!(model.untouched_by(Client, &Call::AppendFile("/g".into(), "c".into())).is_empty());
+    model.check(Client, &Call::WriteFile("/g".into(), "b".into()), &Ok(Reply::Done)).unwrap();
+    assert!(!is(&mut model, "/g", 7) && is(&mut model, "/g", 8));
+    assert_eq!(readable(&mut model, MountB), ["ab"]);
+}

@@ -1,5 +1,5 @@
 use super::*;
-use dfs_core::id::{BlobId, ChunkIndex, FileId, Incarnation};
+use dfs_core::id::{BlobId, BlobNumber, ChunkIndex, Incarnation};
 use dfs_core::wire::membership::CopyReason;
 
 const PAUSE: Duration = Duration::from_secs(10);
@@ -8,7 +8,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 /// Returns a copy that an upload did not wait for.
 fn pending(index: u32, node: u64, now: Instant) -> QueuedCopy {
     QueuedCopy {
-        chunk: ChunkId { blob: BlobId { file: FileId(1), random: 1 }, index: ChunkIndex(index) },
+        chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index: ChunkIndex(index) },
         epoch: Epoch::FIRST,
         checksum: Digest([0; 32]),
         target: Some(NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 1000).into() }),

@@ -3,16 +3,22 @@
 //! Several files are downloaded at once, with a limit on memory. Files that fail are reported and the others continue,
 //! unless the cluster does not respond. Nothing is written outside the chosen local directory: names are checked, and
 //! symbolic links below that directory are not followed.
+//!
+//! A file with several names is downloaded once, and its other names become hard links. Directories get their
+//! modification times last.
 
 use super::Download;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::local::hard_link::{self, HardLinks};
+use crate::local::link;
 use crate::local::local_file::{directory_of, sync_directory};
 use crate::local::part_file::set_modified;
 use crate::view::output::note;
 use crate::view::progress::SharedProgress;
-use crate::view::transfer::{TransferTotals, Transferred};
+use crate::view::transfer::{TransferOutcome, TransferTotals, Transferred};
 use dfs_client::{ClientError, DownloadRequest, Progress, TransferMemory};
+use dfs_core::id::Revision;
 use dfs_core::limit::DOWNLOADS_AT_ONCE;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{DirectoryInfo, FileAttributes, FileInfo, FileMode, ListEntry};
@@ -35,6 +41,7 @@ impl Download<'_> {
         let mut totals = TransferTotals::new(arguments.goal(), arguments.json);
         let is_new = arguments.out.is_none() || !into.exists();
         let listing = self.client.tree().list(directory.prefix.as_str());
+        let hard_links = HardLinks::default();
         let directories = AtomicU64::new(0);
         let files = stream::unfold(Some(listing), async |listing| {
             let mut listing = listing?;
@@ -58,7 +65,7 @@ impl Download<'_> {
             let (entry, created) = listed?;
             Ok(match (entry, created) {
                 (ListEntry::File(file), Ok(())) => {
-                    self.one_of_many(file, &directory, &into, request.clone(), &progress.file()).await
+                    self.one_of_many(file, &directory, &into, &hard_links, request.clone(), &progress.file()).await
                 }
                 (entry, created) => {
                     let done = Transferred { outcome: arguments.goal(), resumed_bytes: 0 };
@@ -94,6 +101,7 @@ impl Download<'_> {
         file: FileInfo,
         directory: &Directory,
         into: &Path,
+        hard_links: &HardLinks<Revision, PathBuf>,
         request: DownloadRequest,
         progress: &dyn Progress,
     ) -> (ListEntry, Option<PathBuf>, Result<Transferred, Failure>) {
@@ -101,17 +109,39 @@ impl Download<'_> {
             let result = self.fetch(&file, None, progress).await;
             return (ListEntry::File(file), None, result);
         }
-        let (path, result) = match self.create_parents(directory, &file.name, into).await {
-            Ok(path) => {
-                let result = match file.attributes.is_link {
-                    true => self.save_link(&file, &path, path.strip_prefix(into).unwrap_or(&path)).await,
-                    false => self.save(&file, &path, request, progress).await,
-                };
-                (Some(path), result)
-            }
-            Err(failure) => (None, Err(failure)),
+        let mut first = hard_links.first_name(file.revision(), file.links.into()).await;
+        let path = match self.create_parents(directory, &file.name, into).await {
+            Ok(path) => path,
+            Err(failure) => return (ListEntry::File(file), None, Err(failure)),
         };
-        (ListEntry::File(file), path, result)
+        let below = path.strip_prefix(into).unwrap_or(&path);
+        if let Some(first) = first.get()
+            && let Some(outcome) = self.link(first, &path, below).await
+        {
+            return (ListEntry::File(file), Some(path), Ok(outcome.into()));
+        }
+        let result = self.save(&file, &path, below, request, progress).await;
+        if let Ok(Transferred { outcome: TransferOutcome::Downloaded | TransferOutcome::Unchanged, .. }) = result {
+            first.set(path.clone());
+        }
+        (ListEntry::File(file), Some(path), result)
+    }
+
+    /// Makes `path` a hard link to the local file `first`. Returns `None` if it must be saved as a file of its own, for
+    /// example because the local file system has no hard links.
+    async fn link(&self, first: &Path, path: &Path, below: &Path) -> Option<TransferOutcome> {
+        let (first, temporary, path, below) =
+            (first.to_owned(), self.temporary(path), path.to_owned(), below.to_owned());
+        let all_links = self.arguments.all_links;
+        let link = move || {
+            // The same symbolic link leads to another place from another directory.
+            if !all_links && first.read_link().is_ok_and(|target| !link::stays_inside(&below, &target)) {
+                return None;
+            }
+            hard_link::replace(&path, &temporary, &first).ok()
+        };
+        let is_new = self.blocking(link).await.ok()??;
+        Some(if is_new { TransferOutcome::Linked } else { TransferOutcome::Unchanged })
     }
 
     /// Creates a directory. Until its permissions are restored, this user can write to it.
@@ -120,7 +150,7 @@ impl Download<'_> {
             return Ok(());
         }
         let (into, below) = (into.to_owned(), directory.local_directory(&found.name)?);
-        let stored = found.attributes.and_then(|attributes| attributes.mode).filter(|_| !self.arguments.no_preserve);
+        let stored = self.arguments.mode(found.attributes);
         let create = move || {
             create_directories(&into, &below, stored.map_or(0o777, u32::from) | 0o700)?;
             // An earlier run may have restored permissions that do not allow to create files.
@@ -141,12 +171,13 @@ impl Download<'_> {
     async fn restore_attributes(&self, directory: &Directory, into: &Path, is_new: bool) -> Result<(), Failure> {
         let mut listing = self.client.tree().list(directory.prefix.as_str());
         while let Some(entry) = listing.next_entry().await? {
-            let ListEntry::Directory(DirectoryInfo { name, attributes: Some(attributes), .. }) = entry else {
+            let ListEntry::Directory(DirectoryInfo { name, attributes, is_kept: true, .. }) = entry else {
                 continue;
             };
             let below = directory.local_directory(&name)?;
             if is_new || below.file_name().is_some() {
-                let into = into.to_owned();
+                let (into, attributes) =
+                    (into.to_owned(), FileAttributes { mode: self.arguments.mode(attributes), ..attributes });
                 self.blocking(move || restore_directory(&into, &below, attributes)).await?;
             }
         }
@@ -309,27 +340,11 @@ fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::transfer::TransferOutcome;
-    use dfs_core::id::FileId;
+    use crate::view::json::tests::file_info;
     use dfs_core::time::WallTime;
-    use dfs_core::unit::ChunkSize;
 
     fn listed(id: u64, result: Result<Transferred, Failure>) -> ListedResult {
-        let name = FileName::new(format!("a/{id}")).unwrap();
-        let (size, chunk_size) = (1, ChunkSize::default());
-        let file = FileInfo {
-            extended: Default::default(),
-            lineage: Default::default(),
-            stored_bytes: 0,
-            file: FileId(id),
-            name,
-            size,
-            chunk_size,
-            replication: 3,
-            attributes: WallTime(0).into(),
-            extents: 0,
-        };
-        Ok((ListEntry::File(file), None, result))
+        Ok((ListEntry::File(file_info(&format!("a/{id}"), 1)), None, result))
     }
 
     #[tokio::test]

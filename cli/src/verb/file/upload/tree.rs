@@ -3,31 +3,37 @@
 //! Up to [`UPLOADS_AT_ONCE`] files are uploaded at once, within [`CLIENT_IN_FLIGHT_BYTES`] of memory. Files that fail
 //! are reported and the others continue, unless the cluster does not respond. Files that are already uploaded are
 //! skipped, so the same command resumes an interrupted upload.
+//!
+//! A file with several names is uploaded once, and its other names become hard links. A directory gets its modification
+//! time last, because each new entry changes it.
 
 use super::super::directory;
 use super::{LocalFile, explain, find_same, stopped};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::local::hard_link::{HardLinks, LocalInode};
 use crate::local::local_file::{Links, to_read};
-use crate::local::local_tree::{Entry, Reason, Walk};
+use crate::local::local_tree::{Entry, FoundFile, Reason, Walk};
 use crate::view::output::note;
 use crate::view::progress::SharedProgress;
 use crate::view::transfer::{FileResult, TransferOutcome, TransferTotals, Transferred};
 use bytes::Bytes;
-use dfs_client::{Client, ClientError, FileSource, Progress, Source, UploadRequest};
-use dfs_core::id::FileId;
+use dfs_client::{Client, ClientError, FileSource, Progress, Replace, Source, UploadRequest};
+use dfs_core::id::InodeId;
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES, UPLOADS_AT_ONCE};
 use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileTarget, Replace};
+use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileInfo, FileTarget, FileType};
 use dfs_transport::world::World;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::io::Errno;
+use std::cell::Cell;
 use std::collections::VecDeque;
-use std::io::{self, Cursor};
-use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
+use std::io::Cursor;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use tokio::sync::Semaphore;
 
 /// Number of directory entries that are read at once.
@@ -50,9 +56,42 @@ pub struct TreeUpload<'a> {
 struct EntryResult {
     path: PathBuf,
     name: Option<FileName>,
-    id: Option<FileId>,
+    id: Option<InodeId>,
     bytes: Option<u64>,
     result: Result<Transferred, Failure>,
+}
+
+/// What the uploads of all entries share.
+struct Shared {
+    progress: SharedProgress,
+    /// The memory for uploads, in blocks of [`BLOCK_BYTES`].
+    memory: Semaphore,
+    hard_links: HardLinks<LocalInode, FileInfo>,
+}
+
+/// A directory whose entries are being uploaded. Each job that changes it holds a reference, and so does the walk until
+/// it leaves the directory. When the last reference is gone, the directory gets its modification time.
+struct OpenDirectory {
+    path: PathBuf,
+    name: FileName,
+    attributes: FileAttributes,
+    /// Its inode in the cluster, once it was created.
+    inode: Cell<Option<InodeId>>,
+}
+
+enum Job {
+    Upload(FoundFile),
+    Skip(PathBuf, Reason),
+    MakeDirectory(Rc<OpenDirectory>),
+    /// Does nothing but hold the walk's reference to a directory that it has left.
+    LeaveDirectory,
+    SetDirectoryTime(OpenDirectory),
+}
+
+impl EntryResult {
+    fn failed(path: PathBuf, name: Option<FileName>, failure: Failure) -> EntryResult {
+        EntryResult { path, name, id: None, bytes: None, result: Err(failure) }
+    }
 }
 
 impl TreeUpload<'_> {
@@ -65,17 +104,22 @@ impl TreeUpload<'_> {
         let mut walk = Some(walk.map_err(|cause| Failure::local_file("read", root, &cause))?);
         let progress = SharedProgress::new("uploading", self.request.name.as_str(), self.quiet || self.json);
         let memory = Semaphore::new(CLIENT_IN_FLIGHT_BYTES / BLOCK_BYTES as usize);
+        let shared = Shared { progress, memory, hard_links: HardLinks::default() };
         let mut totals = TransferTotals::new(TransferOutcome::Uploaded, self.json);
-        let (mut entries, mut uploads) = (VecDeque::new(), FuturesUnordered::new());
+        let (mut entries, mut open, mut jobs) = (VecDeque::new(), Vec::new(), FuturesUnordered::new());
         loop {
-            while uploads.len() < UPLOADS_AT_ONCE {
+            while jobs.len() < UPLOADS_AT_ONCE {
                 if entries.is_empty() {
                     entries = self.next_entries(&mut walk).await?;
                 }
                 let Some(entry) = entries.pop_front() else { break };
-                uploads.push(self.upload_entry(entry, &memory, &progress));
+                let (job, changed) = plan(entry, &mut open);
+                jobs.push(self.perform(job, changed, &shared));
             }
-            let Some(finished) = uploads.next().await else { break };
+            let Some((finished, changed)) = jobs.next().await else { break };
+            for directory in changed.into_iter().filter_map(Rc::into_inner) {
+                jobs.push(self.perform(Job::SetDirectoryTime(directory), Vec::new(), &shared));
+            }
             let Some(EntryResult { path, name, id, bytes, result }) = finished else { continue };
             if let Err(failure) = &result {
                 note(format_args!("not uploaded: {}: {}", path.display(), failure.message));
@@ -84,10 +128,10 @@ impl TreeUpload<'_> {
             if let Err(failure) = result
                 && failure.exit == Exit::Unavailable
             {
-                return totals.conclude(&progress, Some(failure.hint(self.retry_hint)));
+                return totals.conclude(&shared.progress, Some(failure.hint(self.retry_hint)));
             }
         }
-        totals.conclude(&progress, None)
+        totals.conclude(&shared.progress, None)
     }
 
     /// Reads more entries of the local directory tree. `walk` becomes `None` after the last entry.
@@ -102,75 +146,103 @@ impl TreeUpload<'_> {
         Ok(entries.into())
     }
 
-    /// Uploads an entry of the local directory tree. Returns `None` for a directory that was created.
-    async fn upload_entry(&self, entry: Entry, memory: &Semaphore, progress: &SharedProgress) -> Option<EntryResult> {
-        let failed = |path, name, failure| EntryResult { path, name, id: None, bytes: None, result: Err(failure) };
-        let (path, name) = match entry {
-            Entry::File(path, name) => (path, name),
-            Entry::Directory(path, name) => {
-                let made = self.make_directory(&path, &name).await;
-                return made.err().map(|failure| failed(path, Some(name), failure));
-            }
-            Entry::Link(path, name, target) => {
-                let bytes = Some(target.as_os_str().len() as u64);
-                let uploaded = self.upload_link(&path, &name, target).await;
-                let id = uploaded.as_ref().ok().map(|(file, _)| file.file);
-                let result = uploaded.map(|(_, outcome)| Transferred { outcome, resumed_bytes: 0 });
-                return Some(EntryResult { path, name: Some(name), id, bytes, result });
-            }
-            Entry::Skipped(path, reason) => {
-                return Some(failed(path, None, Failure::new(Exit::LocalFile, reason)));
-            }
-        };
-        let source = match open_found(self.world, &path, self.links).await {
-            Ok(source) => source,
-            Err(failure) => return Some(failed(path, Some(name), failure)),
-        };
-        let (bytes, progress) = (source.size(), progress.file());
-        let uploaded = self.upload_file(source, &path, &name, memory, &progress).await;
-        let id = uploaded.as_ref().ok().map(|(file, _)| file.file);
-        let result = uploaded.map(|(_, outcome)| Transferred { outcome, resumed_bytes: progress.resumed_bytes() });
-        Some(EntryResult { path, name: Some(name), id, bytes, result })
-    }
-
-    /// Creates a directory with the attributes of the local directory `path`.
-    async fn make_directory(&self, path: &Path, name: &FileName) -> Result<(), Failure> {
-        let owned = path.to_owned();
-        let read = move || {
-            let metadata = owned.metadata()?;
-            let (modified, mode) = (metadata.modified()?.into(), Some(metadata.mode().into()));
-            Ok(FileAttributes { owner: None, modified, mode, is_link: false })
-        };
-        let attributes = self.world.scope.blocking(read).await.map_err(|_| stopped())?;
-        let attributes = attributes.map_err(|cause: io::Error| Failure::local_file("read", path, &cause))?;
-        let made = self.client.tree().make_directory(name.clone(), attributes).await;
-        made.map_err(|error| directory::explain(error, name))
-    }
-
-    /// Uploads a symbolic link, which contains the path `target`, unless the same link is already stored.
-    async fn upload_link(
+    /// Performs a job, and gives back the directories that it changes. Directories have a result only if they fail.
+    async fn perform(
         &self,
-        path: &Path,
-        name: &FileName,
-        target: PathBuf,
-    ) -> Result<(FileInfo, TransferOutcome), Failure> {
-        let owned = path.to_owned();
-        let modified = move || owned.symlink_metadata()?.modified();
-        let modified = self.world.scope.blocking(modified).await.map_err(|_| stopped())?;
-        let modified = modified.map_err(|cause| Failure::local_file("read", path, &cause))?.into();
-        let attributes = FileAttributes { owner: None, modified, mode: None, is_link: true };
-        let target = Bytes::from(target.into_os_string().into_vec());
-        match self.client.tree().stat(FileTarget::Name(name.clone())).await {
-            // Links are compared whatever their modification time, because they are short.
-            Ok(file) if file.attributes.is_link && file.size == target.len() as u64 => {
-                if self.client.verified_prefix(&file, Cursor::new(target.clone())).await? == file.size {
+        job: Job,
+        changed: Vec<Rc<OpenDirectory>>,
+        shared: &Shared,
+    ) -> (Option<EntryResult>, Vec<Rc<OpenDirectory>>) {
+        let failed = |OpenDirectory { path, name, .. }: &OpenDirectory, error| {
+            EntryResult::failed(path.clone(), Some(name.clone()), directory::explain(error, name))
+        };
+        let result = match job {
+            Job::Upload(found) => Some(self.upload_or_link(found, shared).await),
+            Job::Skip(path, reason) => Some(EntryResult::failed(path, None, Failure::new(Exit::LocalFile, reason))),
+            Job::MakeDirectory(directory) => {
+                let made = self.client.tree().make_directory(directory.name.clone(), directory.attributes).await;
+                made.map(|info| directory.inode.set(Some(info.inode))).err().map(|error| failed(&directory, error))
+            }
+            Job::LeaveDirectory => None,
+            Job::SetDirectoryTime(directory) => {
+                self.set_time(&directory).await.err().map(|error| failed(&directory, error))
+            }
+        };
+        (result, changed)
+    }
+
+    async fn set_time(&self, directory: &OpenDirectory) -> Result<(), ClientError> {
+        let Some(inode) = directory.inode.get() else { return Ok(()) };
+        let change = AttributeChange { modified: Some(directory.attributes.modified), ..AttributeChange::default() };
+        self.client.tree().set_attributes(FileTarget::Inode(inode), change, None).await.map(drop)
+    }
+
+    /// Uploads a file of any type, or links to the file that was uploaded for another of its names.
+    async fn upload_or_link(&self, found: FoundFile, shared: &Shared) -> EntryResult {
+        let mut first = shared.hard_links.first_name(found.inode, found.links).await;
+        let (progress, mut bytes) = (shared.progress.file(), None);
+        let stored = async {
+            if let Some(file) = first.get()
+                && let Some(outcome) = self.link(file, &found.name).await?
+            {
+                return Ok((file.clone(), outcome));
+            }
+            let (file, outcome) = if found.attributes.file_type == FileType::Regular {
+                let source = open_found(self.world, &found.path, self.links).await?;
+                bytes = source.size();
+                self.upload_file(source, &found.path, &found.name, &shared.memory, &progress).await?
+            } else {
+                self.upload_special(&found).await?
+            };
+            // Another file may have taken the name since the directory was read.
+            let (inode, path) = (found.inode, found.path.clone());
+            if found.links > 1 && self.world.scope.blocking(move || inode.is_at(&path)).await.map_err(|_| stopped())? {
+                first.set(file.clone());
+            }
+            Ok::<_, Failure>((file, outcome))
+        };
+        let stored = stored.await;
+        let (id, bytes) = stored.as_ref().map_or((None, bytes), |(file, _)| (Some(file.inode), Some(file.size)));
+        let result = stored.map(|(_, outcome)| Transferred { outcome, resumed_bytes: progress.resumed_bytes() });
+        EntryResult { path: found.path, name: Some(found.name), id, bytes, result }
+    }
+
+    /// Gives a stored file another name. Returns `None` if the name must be treated as a file of its own.
+    async fn link(&self, file: &FileInfo, name: &FileName) -> Result<Option<TransferOutcome>, Failure> {
+        let replaces = self.request.replace != Replace::Never;
+        match self.client.tree().find(name.clone()).await? {
+            Some(entry) if entry.inode() == file.inode => return Ok(Some(TransferOutcome::Unchanged)),
+            // The name may belong to a copy with the same bytes.
+            Some(_) if !replaces => return Ok(None),
+            _ => {}
+        }
+        match self.client.tree().link(file.inode, name.clone(), replaces).await {
+            Ok(_) => Ok(Some(TransferOutcome::Linked)),
+            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::TooManyLinks)) => Ok(None),
+            Err(error) => Err(explain(error, name)),
+        }
+    }
+
+    /// Uploads a symbolic link, a named pipe, a socket or a device node, unless the same one is already stored.
+    async fn upload_special(&self, found: &FoundFile) -> Result<(FileInfo, TransferOutcome), Failure> {
+        let FoundFile { name, attributes, .. } = found;
+        let target = Bytes::copy_from_slice(found.target.as_os_str().as_bytes());
+        let replaces_mode =
+            |stored| self.request.replace != Replace::Never && attributes.mode.is_some_and(|mode| stored != Some(mode));
+        match self.client.tree().stat(name.clone()).await {
+            // These files are compared whatever their modification time, because they are short or empty.
+            Ok(file) if file.attributes.file_type == attributes.file_type && file.size == target.len() as u64 => {
+                let is_same = target.is_empty()
+                    || self.client.verified_prefix(&file, Cursor::new(target.clone())).await? == file.size;
+                if is_same && !replaces_mode(file.attributes.mode) {
                     return Ok((file, TransferOutcome::Unchanged));
                 }
             }
             Ok(_) | Err(ClientError::NotFound { .. }) => {}
             Err(error) => return Err(error.into()),
         }
-        let request = UploadRequest { name: name.clone(), attributes, progress: &(), ..self.request.clone() };
+        let request =
+            UploadRequest { name: name.clone(), attributes: *attributes, progress: &(), ..self.request.clone() };
         let uploaded = self.client.upload(target, request).await;
         uploaded.map(|file| (file, TransferOutcome::Uploaded)).map_err(|error| explain(error, name))
     }
@@ -208,6 +280,27 @@ impl TreeUpload<'_> {
     }
 }
 
+/// Returns the job for the next entry of the walk, and the directories that the job changes. `open` has the directories
+/// from the root down to the entry.
+fn plan(entry: Entry, open: &mut Vec<Rc<OpenDirectory>>) -> (Job, Vec<Rc<OpenDirectory>>) {
+    let mut changed = Vec::from_iter(open.last().cloned());
+    let job = match entry {
+        Entry::File(found) => Job::Upload(found),
+        Entry::Skipped(path, reason) => Job::Skip(path, reason),
+        Entry::Directory(path, name, attributes) => {
+            let directory = Rc::new(OpenDirectory { path, name, attributes, inode: Cell::new(None) });
+            open.push(Rc::clone(&directory));
+            changed.push(Rc::clone(&directory));
+            Job::MakeDirectory(directory)
+        }
+        Entry::End => {
+            open.pop();
+            Job::LeaveDirectory
+        }
+    };
+    (job, changed)
+}
+
 /// Opens a local file that was found in the directory tree. Unless links are followed, fails if a symbolic link has
 /// replaced the file since then.
 async fn open_found(world: &World, path: &Path, links: Links) -> Result<FileSource, Failure> {
@@ -231,6 +324,26 @@ mod tests {
     use rustix::fs::{CWD, FileType, Mode, mknodat};
     use std::time::Duration;
     use tokio::time::timeout;
+
+    #[test]
+    fn a_directory_gets_its_time_after_all_jobs_that_change_it() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("d")).unwrap();
+        std::fs::write(root.path().join("d/file"), "x").unwrap();
+        // The jobs: make p, make p/d, upload p/d/file, leave p/d, leave p.
+        let complete_after = |order: [usize; 5]| {
+            let walk = Walk::begin(root.path(), &FileName::new("p").unwrap(), Links::Refused).unwrap();
+            let mut open = Vec::new();
+            let mut jobs: Vec<_> = walk.map(|entry| plan(entry, &mut open).1).collect();
+            order.map(|job| {
+                let complete = std::mem::take(&mut jobs[job]).into_iter().filter_map(Rc::into_inner);
+                complete.map(|directory| directory.name.to_string()).collect::<Vec<_>>().join(" ")
+            })
+        };
+        assert_eq!(complete_after([0, 1, 2, 3, 4]), ["", "", "", "p/d", "p"]);
+        assert_eq!(complete_after([4, 3, 0, 1, 2]), ["", "", "", "p", "p/d"]);
+        assert_eq!(complete_after([4, 3, 2, 0, 1]), ["", "", "", "", "p p/d"]);
+    }
 
     #[tokio::test]
     async fn a_link_or_a_pipe_that_came_to_a_files_place_is_neither_followed_nor_waited_for() {

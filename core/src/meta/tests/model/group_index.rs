@@ -1,15 +1,16 @@
 //! The indexes of groups, computed from all chunks.
 
+use super::blob::{Chunk, Upload};
 use super::*;
 
-type Groups = BTreeSet<(FileId, u32)>;
+type Groups = BTreeSet<(BlobNumber, u32)>;
 
 impl Model {
     /// Returns the group of each chunk.
-    fn grouped<'m>(&'m self) -> impl Iterator<Item = ((FileId, u32), &'m Chunk)> {
-        let of = |(file, upload): (&FileId, &'m Upload)| {
-            let file = *file;
-            upload.chunks.iter().map(move |(index, chunk)| ((file, index / 16), chunk))
+    fn grouped<'m>(&'m self) -> impl Iterator<Item = ((BlobNumber, u32), &'m Chunk)> {
+        let of = |(blob, upload): (&BlobNumber, &'m Upload)| {
+            let blob = *blob;
+            upload.chunks.iter().map(move |(index, chunk)| ((blob, index / 16), chunk))
         };
         self.uploads.iter().flat_map(of)
     }

@@ -4,9 +4,9 @@ use super::*;
 use dfs_core::id::{ClusterId, UploadNonce};
 use dfs_core::meta::{CreateUpload, StateReader};
 use dfs_core::name::FileName;
-use dfs_core::time::WallTime;
+use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{CreateFile, Replace};
+use dfs_core::wire::metadata::{CreateBlob, UploadTarget};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -79,14 +79,13 @@ fn written(path: &Path) -> Vec<u8> {
 }
 
 fn create(index: u64) -> LogEntry {
-    let request = CreateFile {
-        name: FileName::new(format!("{index:0250}")).unwrap(),
+    let request = CreateBlob {
+        target: UploadTarget::Create(FileName::new(format!("{index:0250}")).unwrap().into()),
         nonce: UploadNonce(index.into()),
         chunk_size: ChunkSize::default(),
-        attributes: WallTime(0).into(),
+        source_time: Some(FileTime(0)),
         size_hint: Some(0),
         replication: None,
-        replace: Replace::Never,
     };
     entry(index, CreateUpload { request, nodes: Vec::new(), random: index })
 }

@@ -1,0 +1,215 @@
+//! Tests of the loop that commits, rebases and merges, and of readers whose file changes.
+
+use crate::fake::{Cluster, content};
+use crate::finding::{download, named, request, upload};
+use bytes::Bytes;
+use dfs_client::{
+    Client, ClientError, DownloadRequest, ErrorKind, FileChange, FileInfo, OperationId, Replace, Source, StageRequest,
+    StagedUpload, UploadRequest,
+};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::{FileTime, WallTime};
+use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, Expect, UploadTarget};
+use std::io;
+use std::time::Duration;
+
+const CHUNK: usize = 65536;
+
+/// Appends to a file, and retries after every refusal.
+struct StubbornAppend<'a> {
+    client: &'a Client,
+    file: &'a FileInfo,
+    staged: Option<StagedUpload>,
+    uploads: u32,
+}
+
+impl<'a> StubbornAppend<'a> {
+    fn new(client: &'a Client, file: &'a FileInfo) -> StubbornAppend<'a> {
+        StubbornAppend { client, file, staged: None, uploads: 0 }
+    }
+}
+
+impl FileChange for StubbornAppend<'_> {
+    type Error = ClientError;
+
+    fn error(error: ClientError) -> ClientError {
+        error
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
+        Ok(Commit { mode: CommitMode::Append, ..Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, 4) })
+    }
+
+    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
+        if self.staged.is_none() {
+            let request = StageRequest::new(UploadTarget::Inode(self.file.inode));
+            self.staged = Some(self.client.stage(Bytes::from("more"), request).await?);
+            self.uploads += 1;
+        }
+        Ok(self.staged.clone().unwrap())
+    }
+
+    fn discard_upload(&mut self, _: ClientError) -> Result<(), ClientError> {
+        self.staged = None;
+        Ok(())
+    }
+
+    async fn rebase(&mut self, _: ClientError) -> Result<(), ClientError> {
+        Ok(())
+    }
+}
+
+/// Delivers its bytes only after something else has happened.
+struct After<F>(Option<F>, Bytes);
+
+impl<F: Future<Output = ()> + Send> Source for After<F> {
+    fn size(&self) -> Option<u64> {
+        None
+    }
+
+    async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        if let Some(event) = self.0.take() {
+            event.await;
+        }
+        self.1.read(max).await
+    }
+}
+
+#[tokio::test]
+async fn an_empty_source_is_staged_without_a_request() {
+    let cluster = Cluster::start();
+    cluster.metadata.elect(None);
+    let request = StageRequest::new(UploadTarget::Create(named("file").into()));
+    assert_eq!(cluster.client().stage(Bytes::new(), request).await.unwrap().into_bytes(), None);
+}
+
+#[tokio::test]
+async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let file = client.put("log", &b"some "[..]).await.unwrap();
+    let other = cluster.metadata.take_commits()[0].key.id;
+    let refusals =
+        [Refusal::Replaced, Refusal::CopiesLost, Refusal::TooManyExtents, Refusal::CopiesPending { chunks: 1 }];
+    cluster.metadata.refuse_commits(refusals, false);
+    let (mut append, time) = (StubbornAppend::new(&client, &file), FileTime::from(WallTime(9)));
+    client.writer().in_operation(OperationId(7)).changed_at(time).write(&mut append).await.unwrap();
+    assert_eq!((download(&client, "log").await.unwrap(), append.uploads), (b"some more".to_vec(), 2));
+    let keys: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.key).collect();
+    assert_eq!(keys, [keys[0]; 5]);
+    assert_eq!((keys[0].operation, keys[0].time), (OperationId(7), time));
+    assert_ne!(keys[0].id, other);
+}
+
+#[tokio::test]
+async fn a_late_duplicate_of_a_refused_commit_is_not_followed_by_a_second_append() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    client.put("log", &b"some "[..]).await.unwrap();
+    cluster.metadata.refuse_commits([Refusal::TooManyExtents], true);
+    assert_eq!(client.append("log", &b"more"[..]).await.unwrap().size, 9);
+    assert_eq!(download(&client, "log").await.unwrap(), b"some more");
+}
+
+#[tokio::test]
+async fn a_write_ends_at_its_time_limit() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let file = client.put("log", &b"some "[..]).await.unwrap();
+    cluster.metadata.refuse_commits(vec![Refusal::CopiesLost; 1000], false);
+    let writer = client.writer().with_time_limit(Duration::from_millis(200));
+    let error = writer.write(&mut StubbornAppend::new(&client, &file)).await.unwrap_err();
+    assert!(error.needs_new_upload(), "{error}");
+    assert!((3..20).contains(&cluster.metadata.take_commits().len()));
+}
+
+#[tokio::test]
+async fn a_lost_upload_is_sent_again_only_if_its_source_is_still_in_memory() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    cluster.metadata.refuse_commits([Refusal::TokenExpired], false);
+    upload(&client, "small", 10).await.unwrap();
+    assert_eq!(download(&client, "small").await.unwrap(), content(10));
+    cluster.metadata.refuse_commits([Refusal::CopiesLost], false);
+    assert!(upload(&client, "large", 2 * CHUNK).await.unwrap_err().needs_new_upload());
+}
+
+#[tokio::test]
+async fn small_writes_share_requests_for_the_cluster_time() {
+    let cluster = Cluster::start();
+    let (client, begun) = (cluster.client(), tokio::time::Instant::now());
+    for file in 0..30 {
+        upload(&client, &file.to_string(), 10).await.unwrap();
+    }
+    assert!(u64::from(cluster.metadata.time_requests()) <= 2 + begun.elapsed().as_secs() / 2);
+}
+
+#[tokio::test]
+async fn an_unchanged_or_removed_file_is_replaced_and_a_changed_one_is_not() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let unchanged = || UploadRequest { replace: Replace::Unchanged, ..request("file") };
+    let first = client.upload(content(1), unchanged()).await.unwrap();
+    assert_ne!(client.upload(content(2), unchanged()).await.unwrap().inode, first.inode);
+
+    let append = async { drop(client.append("file", &b"x"[..]).await.unwrap()) };
+    let error = client.upload(After(Some(append), content(5)), unchanged()).await.unwrap_err();
+    assert_eq!(error.to_string(), "another upload replaced file meanwhile");
+
+    let delete = async { drop(client.tree().delete(named("file"), None).await.unwrap()) };
+    assert_eq!(client.upload(After(Some(delete), content(6)), unchanged()).await.unwrap().size, 6);
+}
+
+#[tokio::test]
+async fn overwriting_keeps_the_inode_and_expects_the_revision() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let first = client.put("file", &b"0123456"[..]).await.unwrap();
+    let second = client.overwrite(&first, 2, &b"ab"[..]).await.unwrap();
+    let third = client.overwrite(&second, 9, &b"z"[..]).await.unwrap();
+    assert_eq!((third.inode, download(&client, "file").await.unwrap()), (first.inode, b"01ab456\0\0z".to_vec()));
+    let error = client.overwrite(&second, 0, &b"late"[..]).await.unwrap_err();
+    assert!(matches!(&error, ClientError::Replaced { name } if *name == first.name), "{error}");
+    let old = client.download(&second, &DownloadRequest::default()).unwrap();
+    assert_eq!(old.read_all().await.unwrap(), b"01ab456");
+}
+
+#[tokio::test]
+async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    // Less than two thirds of the first blob stay, so a merge uploads them again.
+    let first = upload(&client, "file", 40 * CHUNK).await.unwrap();
+    let file = client.overwrite(&first, 0, &vec![7; 20 * CHUNK][..]).await.unwrap();
+    let mut expected = content(40 * CHUNK).to_vec();
+    expected[..20 * CHUNK].fill(7);
+    let mut reader = client.download(&file, &DownloadRequest { parallel: 1, ..DownloadRequest::default() }).unwrap();
+    let start = reader.next().await.unwrap().unwrap();
+
+    cluster.metadata.with(|files| files.fill_with_extents(file.inode));
+    cluster.metadata.with(|files| files.expire(first.revision()));
+    cluster.metadata.take_commits();
+    client.append("file", &b"end"[..]).await.unwrap();
+    let modes: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.request.mode).collect();
+    assert_eq!(modes, [CommitMode::Append, CommitMode::Merge, CommitMode::Append]);
+    assert!(!cluster.metadata.with(|files| files.uses(file.inode, first.blob.unwrap())));
+
+    assert!([start.to_vec(), reader.read_all().await.unwrap()].concat() == expected);
+    assert!(download(&client, "file").await.unwrap() == [&expected[..], b"end"].concat());
+}
+
+#[tokio::test]
+async fn a_reader_of_a_purged_file_fails_with_a_clear_error() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    let file = upload(&client, "old/1", 3).await.unwrap();
+    upload(&client, "old/2", 4).await.unwrap();
+    client.tree().delete_all("old/", |_, error| panic!("{error}")).await;
+    let read = || client.download(&file, &DownloadRequest::default()).unwrap().read_all();
+    assert_eq!(read().await.unwrap(), content(3));
+    let purged = client.tree().purge("old/", false).await.unwrap();
+    assert_eq!((purged.files, purged.bytes, purged.more), (2, 7, false));
+    let error = read().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::NotFound);
+    assert!(error.to_string().ends_with("it was purged or has expired"), "{error}");
+}

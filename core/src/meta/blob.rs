@@ -1,0 +1,11 @@
+//! Blobs and the copies of their chunks. Nothing here knows names or files.
+
+pub mod allocation;
+pub mod completion;
+pub mod freed;
+pub mod generation;
+pub mod group_index;
+pub mod locations;
+pub mod proof;
+pub mod report;
+pub mod uses;

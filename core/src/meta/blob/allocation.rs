@@ -1,0 +1,189 @@
+//! Assigns storage nodes to the groups of an open blob. Repeating a command has no further effect.
+
+use super::report;
+use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
+use crate::meta::cluster::query;
+use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, PlacedNode};
+use crate::meta::state::{BLOBS, GROUPS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::quorum::WriteQuorum;
+use crate::refusal::Refusal;
+use crate::settings::write_quorum;
+use crate::unit::ChunkSize;
+use crate::wire::metadata::AllocateGroup;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Whether the leader has to choose storage nodes for a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlacementNeed<T> {
+    /// No storage nodes have to be chosen: the request was already executed, with this result.
+    Done(T),
+    /// The leader has to choose storage nodes.
+    Needed {
+        /// The number of storage nodes to choose: one for each copy.
+        replication: u8,
+        /// The storage nodes without which no write can be acknowledged.
+        write_quorum: WriteQuorum,
+    },
+}
+
+/// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlaceGroup {
+    /// The request of the client.
+    pub request: AllocateGroup,
+    /// The storage nodes that the leader has chosen for the group.
+    pub nodes: Vec<NodeId>,
+}
+
+/// The storage nodes that are assigned to a group of chunks, like [`GroupPlacement`](crate::wire::metadata::GroupPlacement)
+/// but without addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Allocation {
+    /// The blob that the group is a part of.
+    pub blob: BlobId,
+    /// The position of the group in its blob, from zero.
+    pub group: GroupIndex,
+    /// The epoch of the group. It increases when other storage nodes are assigned.
+    pub epoch: Epoch,
+    /// The size of each chunk except the last one.
+    pub chunk_size: ChunkSize,
+    /// The durable copies that a write needs before it is acknowledged.
+    pub write_quorum: WriteQuorum,
+    /// The assigned storage nodes. The chunk at position *i* of the group is sent to `nodes[i % nodes.len()]`, its
+    /// primary, which forwards it to the others.
+    pub nodes: Vec<NodeId>,
+}
+
+/// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
+pub fn allocate(tx: &mut Transaction<'_>, command: &PlaceGroup) -> Result<Allocation, MetadataError> {
+    let PlaceGroup { request, nodes } = command;
+    let (record, mut open) = find_open(&tx.state, request.blob, request.nonce)?;
+    report::take(tx, request.blob, &record, &mut open, &request.reports)?;
+    let known = check_wanted(&tx.state, request, &open)?;
+    let group = match known {
+        Some(group) if group.current().epoch >= request.epoch => group,
+        known => {
+            let placed = place(tx, nodes, record.copies())?;
+            let group = match known {
+                Some(mut group) => {
+                    group.replace(request.epoch, placed);
+                    group
+                }
+                None => {
+                    open.groups += 1;
+                    GroupRecord::new(request.epoch, placed)
+                }
+            };
+            open.progress = tx.counters.time;
+            tx.put_group(request.blob, request.group, &group, record.copies())?;
+            group
+        }
+    };
+    let allocation = allocation(&tx.state, (request.blob, &record), request.group, &group)?;
+    tx.put(BLOBS, request.blob, &BlobRecord { state: BlobState::Open(open), ..record });
+    Ok(allocation)
+}
+
+/// Checks a client's request for storage nodes. Returns the requested group, or `None` if it is a new one. Fails if the
+/// request skips a group or an epoch, or if the group is too far ahead of the reported chunks.
+pub fn check_wanted(
+    view: &dyn StateReader,
+    request: &AllocateGroup,
+    open: &OpenBlob,
+) -> Result<Option<GroupRecord>, MetadataError> {
+    if request.group.0 < open.groups {
+        let group = GROUPS.referred(view, (request.blob, request.group))?;
+        let next = group.current().epoch.0.checked_add(1);
+        let can_come = request.epoch <= group.current().epoch || Some(request.epoch.0) == next;
+        return if can_come { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
+    }
+    let can_come = request.group.0 == open.groups
+        && request.epoch == Epoch::FIRST
+        && request.group.0 < open.groups_max()
+        && request.group <= ChunkIndex(u32::MAX).group();
+    if can_come { Ok(None) } else { Err(Refusal::Malformed.into()) }
+}
+
+/// Returns the upload if it is open and `nonce` (its random id) shows that the caller owns it. Otherwise fails with
+/// [`Refusal::UploadGone`].
+pub fn find_open(
+    view: &dyn StateReader,
+    number: BlobNumber,
+    nonce: UploadNonce,
+) -> Result<(BlobRecord, OpenBlob), MetadataError> {
+    let record = BLOBS.get(view, number)?.ok_or(Refusal::UploadGone)?;
+    match &record.state {
+        BlobState::Open(open) if open.nonce == nonce => {
+            let open = open.clone();
+            Ok((record, open))
+        }
+        _ => Err(Refusal::UploadGone.into()),
+    }
+}
+
+/// Checks the storage nodes that the leader has chosen for a group. Returns them with the current generations of their
+/// stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
+pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<Vec<PlacedNode>, MetadataError> {
+    let needed = write_quorum(replication);
+    if nodes.len() < usize::from(needed) {
+        return Err(Refusal::TooFewNodes { needed, available: u32::try_from(nodes.len()).unwrap_or(u32::MAX) }.into());
+    }
+    let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
+    if distinct.len() != nodes.len() || nodes.len() > usize::from(replication) {
+        return Err(Refusal::Malformed.into());
+    }
+    nodes
+        .iter()
+        .map(|node| {
+            let record = tx.node(*node)?.ok_or(Refusal::Malformed)?;
+            Ok(PlacedNode { node: *node, generation: record.generation })
+        })
+        .collect()
+}
+
+/// Returns the storage nodes that are currently assigned to a group, for the reply to a client.
+pub fn allocation(
+    view: &dyn StateReader,
+    (number, record): (BlobNumber, &BlobRecord),
+    index: GroupIndex,
+    group: &GroupRecord,
+) -> Result<Allocation, StateError> {
+    let current = group.current();
+    Ok(Allocation {
+        blob: record.id(number),
+        group: index,
+        epoch: current.epoch,
+        chunk_size: record.chunk_size,
+        write_quorum: query::quorum(view, record.copies())?,
+        nodes: current.nodes.iter().map(|placed| placed.node).collect(),
+    })
+}
+
+/// Returns [`PlacementNeed::Needed`] if the leader has to choose storage nodes and propose
+/// [`PlaceGroup`]. Returns [`PlacementNeed::Done`] if the group has already reached the requested
+/// epoch and all durable copies that the request reports are already recorded.
+///
+/// # Errors
+/// Fails if the command would be refused in the current state.
+pub fn allocation_state(
+    view: &dyn StateReader,
+    request: &AllocateGroup,
+) -> Result<PlacementNeed<Allocation>, MetadataError> {
+    let (record, mut open) = find_open(view, request.blob, request.nonce)?;
+    let mut tx = Transaction::open(view)?;
+    report::take(&mut tx, request.blob, &record, &mut open, &request.reports)?;
+    let known = check_wanted(&tx.state, request, &open)?;
+    let news = tx.into_changes();
+    let mut is_news = false;
+    for (key, value) in news {
+        is_news |= view.get(&key)? != value;
+    }
+    Ok(match known.filter(|group| group.current().epoch >= request.epoch && !is_news) {
+        Some(group) => PlacementNeed::Done(allocation(view, (request.blob, &record), request.group, &group)?),
+        None => {
+            PlacementNeed::Needed { replication: record.copies(), write_quorum: query::quorum(view, record.copies())? }
+        }
+    })
+}

@@ -1,0 +1,48 @@
+//! Tells readers where the chunks of a blob are.
+
+use super::generation::StoreGenerations;
+use crate::id::{BlobId, GroupIndex};
+use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
+use crate::meta::record::BlobRecord;
+use crate::meta::state::GROUPS;
+use crate::meta::table::{StateError, StateReader};
+use crate::wire::metadata::{ChunkLocation, GroupHolder, GroupLocations, LocateGroups};
+
+/// Returns the storage nodes that hold consecutive groups of a stored blob. Copies are left out if their node now has another
+/// data directory.
+pub fn of_groups(
+    view: &dyn StateReader,
+    request: &LocateGroups,
+    record: &BlobRecord,
+) -> Result<Vec<GroupLocations>, StateError> {
+    let mut generations = StoreGenerations::default();
+    let groups = (request.first.0..record.groups()).take((request.limit as usize).min(LOCATE_PAGE_MAX));
+    groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
+}
+
+fn of_group(
+    view: &dyn StateReader,
+    blob: BlobId,
+    index: GroupIndex,
+    generations: &mut StoreGenerations,
+) -> Result<GroupLocations, StateError> {
+    let group = GROUPS.get(view, (blob.number, index))?.ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+    let mut chunks = Vec::new();
+    for slot in 0..CHUNKS_PER_GROUP.min(group.known().count()) {
+        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+        let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+        chunks.push(ChunkLocation { epoch: placement.epoch, checksum });
+    }
+    let mut holders = Vec::new();
+    for holder in group.holders() {
+        if let Some(verified) = generations.verified(view, holder)? {
+            holders.push(GroupHolder {
+                node: holder.node,
+                held: holder.held,
+                bad: holder.bad,
+                verified: verified.without(holder.bad),
+            });
+        }
+    }
+    Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders })
+}

@@ -1,0 +1,232 @@
+//! Records durable chunks that clients and storage nodes report.
+//!
+//! A chunk is recorded if it was written in the current epoch of its group and has enough copies. Later reports of the
+//! same chunk and epoch only add copies. They are accepted even if other storage nodes were assigned to the group
+//! since, so that a repeated request has the same result.
+//!
+//! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
+//! does not accept them.
+
+use super::generation::StoreGenerations;
+use crate::checksum::Digest;
+use crate::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
+use crate::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
+use crate::mask::ChunkMask;
+use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
+use crate::meta::state::{BLOBS, GROUPS, Transaction};
+use crate::meta::table::MetadataError;
+use crate::refusal::Refusal;
+use crate::settings::write_quorum;
+use crate::unit::ChunkSize;
+use crate::wire::membership::LateReport;
+use crate::wire::metadata::{ChunkReport, GroupReport};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Records copies that the client does not report, because they became durable after the write was acknowledged or the
+/// client has disappeared.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordCopies {
+    /// The storage node that reports the copies.
+    pub reporter: NodeId,
+    /// The number of the process start (incarnation) of the node that reports the copies.
+    pub incarnation: Incarnation,
+    /// Durable copies that metadata does not know yet, at most
+    /// [`REPORTS_PER_HEARTBEAT_MAX`](crate::limit::REPORTS_PER_HEARTBEAT_MAX).
+    pub reports: Vec<LateReport>,
+}
+
+/// A report that a chunk is durable, from a client or a storage node.
+struct ReportedChunk {
+    index: ChunkIndex,
+    epoch: Epoch,
+    length: u32,
+    checksum: Digest,
+    holders: BTreeSet<NodeId>,
+}
+
+impl ReportedChunk {
+    fn by_client(epoch: Epoch, chunk: &ChunkReport) -> ReportedChunk {
+        let holders = chunk.holders.iter().copied().collect();
+        ReportedChunk { index: chunk.index, epoch, length: chunk.length, checksum: chunk.checksum, holders }
+    }
+
+    fn by_primary(report: &LateReport) -> ReportedChunk {
+        let holders = report.holders.iter().copied().collect();
+        let LateReport { epoch, length, checksum, .. } = *report;
+        ReportedChunk { index: report.chunk.index, epoch, length, checksum, holders }
+    }
+
+    fn has_quorum(&self, replication: u8) -> bool {
+        self.holders.len() >= usize::from(write_quorum(replication))
+    }
+
+    /// Returns true if the chunk is already recorded in the epoch of this report.
+    fn is_known(&self, group: &GroupRecord) -> bool {
+        group.placement_of(self.index.slot()).is_some_and(|placement| placement.epoch == self.epoch)
+    }
+
+    /// Returns true if `node` is the primary of the chunk (the node that received it from the client).
+    fn is_of_primary(&self, group: &GroupRecord, node: NodeId) -> bool {
+        let slot = self.index.slot();
+        let written = group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
+        written.unwrap_or(group.current()).primary(slot) == Some(node)
+    }
+
+    /// Adds copies of a chunk that is already recorded in the epoch of this report. `length` is the recorded length in
+    /// bytes. Fails if the report contradicts the record, or names a node that was not assigned to the group.
+    fn merge(&self, group: &mut GroupRecord, length: u32) -> Result<(), Refusal> {
+        let slot = self.index.slot();
+        let placed = group.placement_of(slot).and_then(|placement| placement.select(self.holders.iter().copied()));
+        let placed = placed.ok_or(Refusal::BadReport)?;
+        if group.checksum(slot) != Some(self.checksum) || self.length != length {
+            return Err(Refusal::BadReport);
+        }
+        group.add_holders(slot, &placed);
+        Ok(())
+    }
+
+    /// Records a chunk that was written in the current epoch of its group. Fails if the epoch is not the current one,
+    /// or if the report names a node that was not assigned to the group.
+    fn record(&self, group: &mut GroupRecord, open: &mut OpenBlob, chunk_size: ChunkSize) -> Result<(), Refusal> {
+        let current = group.current();
+        if self.epoch != current.epoch {
+            return Err(Refusal::StaleEpoch { current: current.epoch });
+        }
+        let placed = current.select(self.holders.iter().copied()).ok_or(Refusal::BadReport)?;
+        let slot = self.index.slot();
+        open.count_chunk(self.index, self.length, chunk_size, !group.known().has(slot))?;
+        group.put_chunk(slot, self.checksum);
+        group.add_holders(slot, &placed);
+        Ok(())
+    }
+}
+
+impl OpenBlob {
+    /// Counts a reported chunk. Fails if another chunk of the file is already shorter than the chunk size, and this one
+    /// is too.
+    fn count_chunk(
+        &mut self,
+        index: ChunkIndex,
+        length: u32,
+        chunk_size: ChunkSize,
+        is_new: bool,
+    ) -> Result<(), Refusal> {
+        let was_short = self.short.is_some_and(|short| short.index == index);
+        if length == 0 || length > chunk_size.bytes() {
+            return Err(Refusal::BadReport);
+        }
+        if length < chunk_size.bytes() {
+            if self.short.is_some() && !was_short {
+                return Err(Refusal::BadReport);
+            }
+            self.short = Some(ShortChunk { index, length });
+        } else if was_short {
+            self.short = None;
+        }
+        if is_new {
+            self.reported += 1;
+            self.highest = self.highest.max(Some(index));
+        }
+        Ok(())
+    }
+}
+
+/// Records the chunks that a client reports in a request. If one report is wrong, the whole request is refused.
+pub fn take(
+    tx: &mut Transaction<'_>,
+    number: BlobNumber,
+    record: &BlobRecord,
+    open: &mut OpenBlob,
+    reports: &[GroupReport],
+) -> Result<(), MetadataError> {
+    if reports.len() > REPORT_GROUPS_MAX {
+        return Err(Refusal::Malformed.into());
+    }
+    for report in reports {
+        check_shape(report)?;
+        let mut group = tx.get(GROUPS, (number, report.group))?.ok_or(Refusal::BadReport)?;
+        let mut is_new = false;
+        for chunk in &report.chunks {
+            let told = ReportedChunk::by_client(report.epoch, chunk);
+            if !told.has_quorum(record.copies()) {
+                return Err(Refusal::BadReport.into());
+            }
+            if told.is_known(&group) {
+                told.merge(&mut group, open.chunk_length(told.index, record.chunk_size))?;
+            } else {
+                told.record(&mut group, open, record.chunk_size)?;
+                is_new = true;
+            }
+        }
+        if is_new {
+            note_spread(tx, &group, record.copies())?;
+        }
+        tx.put_group(number, report.group, &group, record.copies())?;
+    }
+    if !reports.is_empty() {
+        open.progress = tx.counters.time;
+    }
+    Ok(())
+}
+
+/// Makes commits check their chunks if a chunk of this group has no write quorum of copies.
+fn note_spread(tx: &mut Transaction<'_>, group: &GroupRecord, replication: u8) -> Result<(), MetadataError> {
+    let safe = StoreGenerations::default().safe(&tx.state, group, replication)?;
+    tx.counters.losses += u64::from(safe != group.known());
+    Ok(())
+}
+
+/// Fails if a report has the same chunk twice, or a chunk of another group.
+fn check_shape(report: &GroupReport) -> Result<(), Refusal> {
+    let mut seen = ChunkMask::EMPTY;
+    for chunk in &report.chunks {
+        if chunk.index.group() != report.group || seen.has(chunk.index.slot()) {
+            return Err(Refusal::Malformed);
+        }
+        seen = seen.union(ChunkMask::of(chunk.index.slot()));
+    }
+    Ok(())
+}
+
+/// Records copies that became durable after the write was acknowledged. Only the primary of a chunk (the node that
+/// received it from the client) can report them. Reports are ignored if the chunk was written again.
+pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result<(), MetadataError> {
+    let RecordCopies { reporter, incarnation, reports } = command;
+    if reports.len() > REPORTS_PER_HEARTBEAT_MAX {
+        return Err(Refusal::Malformed.into());
+    }
+    tx.reporter(*reporter, *incarnation)?;
+    reports.iter().try_for_each(|report| take_late(tx, *reporter, report))
+}
+
+fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) -> Result<(), MetadataError> {
+    let record = tx.get(BLOBS, report.chunk.blob.number)?;
+    let Some(mut record) = record.filter(|record| record.random == report.chunk.blob.random) else { return Ok(()) };
+    let Some(mut group) = tx.get(GROUPS, (report.chunk.blob.number, report.chunk.index.group()))? else {
+        return Ok(());
+    };
+    let told = ReportedChunk::by_primary(report);
+    if !told.is_of_primary(&group, reporter) {
+        return Ok(());
+    }
+    let (length, has_quorum) = (record.chunk_length(told.index), told.has_quorum(record.copies()));
+    let taken = match &mut record.state {
+        _ if told.is_known(&group) && group.is_closed() => return Ok(()),
+        _ if told.is_known(&group) => told.merge(&mut group, length),
+        // A client may have written the chunk again, with other content. Only its own report replaces a recorded chunk.
+        BlobState::Open(open) if has_quorum && !group.known().has(told.index.slot()) => {
+            open.progress = tx.counters.time;
+            told.record(&mut group, open, record.chunk_size)
+        }
+        _ => return Ok(()),
+    };
+    if taken.is_ok() {
+        tx.put_group(report.chunk.blob.number, report.chunk.index.group(), &group, record.copies())?;
+        if matches!(record.state, BlobState::Open(_)) {
+            note_spread(tx, &group, record.copies())?;
+            tx.put(BLOBS, report.chunk.blob.number, &record);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! The cluster itself: its settings, storage nodes, history, events and executed requests.
+
+pub mod event;
+pub mod history;
+pub mod membership;
+pub mod query;
+pub mod request;
+pub mod storage_nodes;

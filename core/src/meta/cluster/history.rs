@@ -1,0 +1,52 @@
+//! Tracks the position of the metadata in its history, and stops the metadata if it is an old copy.
+//!
+//! The state has the last position of every leadership. So it can tell of any [`LogPosition`] whether it contains it,
+//! however long the log has grown since. If any node has a position that the state lacks, committed entries are lost.
+//! The state then refuses all commands, and its time stands still, so that nothing expires. Only a recovery ends that.
+
+use super::query;
+use crate::id::NodeName;
+use crate::meta::state::{LEADERSHIPS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::position::{LeadershipId, LogPosition};
+use serde::{Deserialize, Serialize};
+
+/// Checks that the state has a position that another node knows to be committed. Returns false if it is an old copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmPosition {
+    /// A storage node that has the position from a leader, or a metadata node that has applied the log up to it.
+    pub witness: NodeName,
+    /// The position. If it is from a storage node, the leader has checked its signature.
+    pub position: LogPosition,
+}
+
+/// Records that the next log entry was written by `leadership`.
+pub fn enter(tx: &mut Transaction<'_>, leadership: LeadershipId) {
+    let last = tx.counters.history.position;
+    if last.leadership != leadership {
+        tx.put(LEADERSHIPS, last.leadership, &last);
+        tx.counters.history.position.leadership = leadership;
+    }
+}
+
+/// Returns true if the state has all log entries up to `position`.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn has_position(view: &dyn StateReader, position: LogPosition) -> Result<bool, StateError> {
+    if query::counters(view)?.history.position.covers(position) {
+        return Ok(true);
+    }
+    Ok(LEADERSHIPS.get(view, position.leadership)?.is_some_and(|last| last.covers(position)))
+}
+
+/// Returns true if the state has the position of another node. Otherwise, stops the metadata.
+///
+/// Only a log entry can decide this. A deposed leader lacks the positions of its successor too, but cannot commit.
+pub fn confirm(tx: &mut Transaction<'_>, command: &ConfirmPosition) -> Result<bool, MetadataError> {
+    let is_known = has_position(&tx.state, command.position)?;
+    if !is_known {
+        tx.counters.history.outdated_by = Some(command.witness);
+    }
+    Ok(is_known)
+}

@@ -1,0 +1,160 @@
+//! Commands about the cluster and its storage nodes.
+
+use super::query;
+use crate::id::{BootId, ClusterId, Incarnation, NodeId, StoreId};
+use crate::limit::REPLICATION_MAX;
+use crate::location::{Domains, Location};
+use crate::meta::record::{ClusterRecord, NodeRecord};
+use crate::meta::state::{CLUSTER, NODES, TOKEN_SECRET, Transaction};
+use crate::meta::table::MetadataError;
+use crate::quorum::WriteQuorum;
+use crate::refusal::Refusal;
+use crate::settings::{ClusterSettings, SettingKey};
+use crate::token::TokenSecret;
+use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+/// Creates the cluster. This is the first command of the log. Repeating it with the same cluster id changes nothing,
+/// and another cluster id is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Initialise {
+    /// The random id of the new cluster.
+    pub cluster: ClusterId,
+    /// The first settings of the cluster.
+    pub settings: ClusterSettings,
+    /// The secret from which the keys of storage nodes are derived.
+    pub secret: TokenSecret,
+}
+
+/// Registers a start of a storage node's process. Returns the number of this start (incarnation). Repeating the command
+/// with the same boot id returns the same number.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisterNode {
+    /// The id of the storage node.
+    pub node: NodeId,
+    /// The random id of this process start.
+    pub boot: BootId,
+    /// The id of the node's data directory.
+    pub store: StoreId,
+    /// The address at which others reach the node.
+    pub address: SocketAddr,
+    /// Where the node is.
+    pub location: Location,
+}
+
+/// Creates the cluster. Repeating the command changes nothing.
+pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
+    let Initialise { cluster, settings, secret } = command.clone();
+    if let Some(record) = tx.get(CLUSTER, ())? {
+        return if record.cluster.id == cluster { Ok(()) } else { Err(Refusal::WrongCluster.into()) };
+    }
+    settings.check().map_err(Refusal::from)?;
+    let record = ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings };
+    tx.put(CLUSTER, (), &record);
+    tx.put(TOKEN_SECRET, (), &secret);
+    Ok(())
+}
+
+/// Changes settings of the cluster. The default number of copies must not exceed the number of storage nodes.
+pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Result<ClusterSettings, MetadataError> {
+    let cluster = tx.cluster()?;
+    let keys: BTreeSet<SettingKey> = change.changes.iter().map(|change| change.key).collect();
+    if keys.is_empty() || keys.len() != change.changes.len() {
+        return Err(Refusal::Malformed.into());
+    }
+    let settings = cluster.settings.changed(&change.changes).map_err(Refusal::from)?;
+    let (asked, nodes) = (settings.replication, tx.counters.storage_nodes);
+    if keys.contains(&SettingKey::Replication) && u64::from(asked) > nodes {
+        return Err(Refusal::TooManyCopies { asked, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into());
+    }
+    tx.counters.losses += u64::from(settings.write_domains_max > cluster.settings.write_domains_max);
+    tx.put(CLUSTER, (), &ClusterRecord { settings: settings.clone(), ..cluster });
+    Ok(settings)
+}
+
+/// Registers a process start of a storage node. If the node has another store (data directory) than before, its
+/// generation increases, so that all copies on the old store stop counting without any change to their records.
+pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
+    let RegisterNode { node, boot, store, address, location } = command.clone();
+    if !location.names().into_iter().all(Location::is_name) {
+        return Err(Refusal::Malformed.into());
+    }
+    let known = tx.node(node)?;
+    if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed && known.store == store) {
+        return Err(Refusal::NodeRemoved.into());
+    }
+    if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
+        return Ok(known.incarnation);
+    }
+    let drops = known.as_ref().map_or(0, |known| known.drops);
+    let (incarnation, generation) = match &known {
+        Some(known) => {
+            let is_another = known.store != store;
+            tx.counters.losses += u64::from(is_another);
+            (known.incarnation.0 + 1, known.generation + u32::from(is_another))
+        }
+        None => (1, 0),
+    };
+    let has_moved = known.as_ref().is_some_and(|known| known.location != location);
+    tx.counters.losses += u64::from(has_moved);
+    let mode = known.map(|known| known.mode).filter(|mode| *mode != NodeMode::Removed);
+    let is_new = mode.is_none();
+    tx.counters.storage_nodes += u64::from(is_new);
+    let mode = mode.unwrap_or_default();
+    let incarnation = Incarnation(incarnation);
+    tx.put(NODES, node, &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
+    if is_new || has_moved {
+        count_domains(tx)?;
+    }
+    Ok(incarnation)
+}
+
+/// Counts the failure domains again, after a node has joined, moved or left. With more of them, chunks of open uploads may no
+/// longer have a write quorum.
+fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    let registered = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
+    let domains = Domains::count(&registered.map(|node| node.location.domains()).collect::<Vec<_>>());
+    let (before, after) = (std::mem::replace(&mut tx.counters.domains, domains), domains);
+    let strictest = |domains| WriteQuorum::new(REPLICATION_MAX, domains, &ClusterSettings::default());
+    tx.counters.losses += u64::from(strictest(before) != strictest(after));
+    Ok(())
+}
+
+/// Changes the mode of a storage node. A removal works like a replaced store: all copies stop counting, and reports of the
+/// running process are refused. It deletes nothing, so a removed node can be made active again.
+pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), MetadataError> {
+    let SetNodeMode { node, mode, .. } = *command;
+    let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
+    if record.mode.stays() && !mode.stays() {
+        let replication = tx.cluster()?.settings.replication;
+        let others = query::all_nodes(&tx.state)?.into_iter().filter(|other| other.node != node && other.mode.stays());
+        let others: Vec<Domains> = others.map(|other| other.location.domains()).collect();
+        let left = others.len();
+        if left < usize::from(replication) {
+            return Err(Refusal::NodeNeeded { replication, left: u32::try_from(left).unwrap_or(u32::MAX) }.into());
+        }
+        // A drain would stop uploads, and bring the copies closer together than an acknowledgement allows.
+        if let Some(shortage) =
+            query::quorum(&tx.state, replication)?.shortage(&others).filter(|_| mode == NodeMode::Draining)
+        {
+            return Err(Refusal::DomainNeeded(shortage).into());
+        }
+    }
+    let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
+    match (record.mode, mode) {
+        (NodeMode::Removed, NodeMode::Removed) => {}
+        (NodeMode::Removed, NodeMode::Active) => tx.counters.storage_nodes += 1,
+        (NodeMode::Removed, _) => return Err(Refusal::NodeRemoved.into()),
+        (_, NodeMode::Removed) => {
+            record.generation += 1;
+            record.incarnation.0 += 1;
+            tx.counters.storage_nodes -= 1;
+            tx.counters.losses += 1;
+        }
+        _ => {}
+    }
+    tx.put(NODES, node, &NodeRecord { mode, ..record });
+    if joins_or_leaves { count_domains(tx) } else { Ok(()) }
+}

@@ -1,0 +1,58 @@
+//! Queries on the cluster itself.
+
+use crate::id::{ClusterIdentity, NodeId};
+use crate::limit::STATE_TIME_BEHIND_MAX_MS;
+use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
+use crate::meta::state::{CLUSTER, COUNTERS, NODES, TOKEN_SECRET};
+use crate::meta::table::{StateError, StateReader};
+use crate::quorum::WriteQuorum;
+use crate::settings::ClusterSettings;
+use crate::time::ClusterTime;
+use crate::token::TokenSecret;
+use std::time::Duration;
+
+/// Returns the durable copies that a chunk with `replication` copies needs now for an acknowledgement.
+pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
+    let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
+    Ok(WriteQuorum::new(replication, counters(view)?.domains, &settings))
+}
+
+/// Returns the record of a storage node, or `None` if the node has never registered.
+pub fn node(view: &dyn StateReader, node: NodeId) -> Result<Option<NodeRecord>, StateError> {
+    NODES.get(view, node)
+}
+
+/// Returns the records of all storage nodes, ordered by id.
+pub fn all_nodes(view: &dyn StateReader) -> Result<Vec<NodeRecord>, StateError> {
+    Ok(NODES.range(..).rows(view, usize::MAX)?.into_iter().map(|(_, node)| node).collect())
+}
+
+/// Returns the cluster time of the state, which is the highest time of all applied log entries.
+pub fn time(view: &dyn StateReader) -> Result<ClusterTime, StateError> {
+    Ok(counters(view)?.time)
+}
+
+/// Returns the identity and the settings of the cluster, or `None` if the cluster is not initialised.
+pub fn cluster(view: &dyn StateReader) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
+    Ok(CLUSTER.get(view, ())?.map(|record: ClusterRecord| (record.cluster, record.settings)))
+}
+
+/// Returns the secret from which the keys of storage nodes are derived, or `None` if the cluster is not initialised.
+pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, StateError> {
+    TOKEN_SECRET.get(view, ())
+}
+
+/// Returns true if the leader has to write [`Tick`](crate::meta::Tick) commands while there are no other log entries.
+///
+/// Kept request results and open uploads expire by cluster time, so it must advance. Cluster time must also stay close to
+/// the leader's clock, so that a new request is never mistaken for an old retry.
+pub fn needs_ticks(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
+    let counters = counters(view)?;
+    let is_behind = now.since(counters.time) >= Duration::from_millis(STATE_TIME_BEHIND_MAX_MS);
+    Ok(is_behind || counters.oldest_request.is_some() || counters.open_uploads > 0)
+}
+
+/// Returns the counters of the cluster, such as the number of files.
+pub fn counters(view: &dyn StateReader) -> Result<Counters, StateError> {
+    Ok(COUNTERS.get(view, ())?.unwrap_or_default())
+}

@@ -1,0 +1,122 @@
+//! Executes each request exactly once: keeps its result, and returns that to a retry.
+//!
+//! A result is kept for [`REQUEST_KEPT_MS`] of cluster time. The oldest results are removed earlier if there are more
+//! than [`REQUESTS_KEPT_MAX`], or if they take more than [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have
+//! been removed is refused. A refusal is not kept, because it has changed nothing.
+
+use crate::id::RequestId;
+use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX};
+use crate::meta::record::RequestRecord;
+use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
+use crate::meta::table::{MetadataError, Record, StateError, StateReader};
+use crate::refusal::Refusal;
+use crate::time::ClusterTime;
+use crate::wire;
+use crate::wire::metadata::RequestKey;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Records that a request was executed outside the state machine, such as a change of the Raft members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordRequest;
+
+/// The bytes of a kept result besides its record, at most: its key, and its row in the order of requests.
+const OVERHEAD_BYTES: u64 = 48;
+
+/// Returns the kept result of a request. If it was certainly not executed before, runs `execute` and keeps its result.
+///
+/// # Errors
+/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
+pub fn once<T: Serialize + DeserializeOwned>(
+    tx: &mut Transaction<'_>,
+    key: RequestKey,
+    execute: impl FnOnce(&mut Transaction<'_>) -> Result<T, MetadataError>,
+) -> Result<T, MetadataError> {
+    if let Some(result) = kept(tx, key)? {
+        return Ok(wire::decode(&result).map_err(|_| REQUESTS.damaged(key.id))?);
+    }
+    let outcome = execute(tx)?;
+    let record = RequestRecord { at: tx.counters.time, result: wire::encode(&outcome) };
+    keep(tx, key.id, &record)?;
+    Ok(outcome)
+}
+
+/// Returns true if a request is recorded as executed, and false if it can be executed now.
+///
+/// # Errors
+/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
+pub fn was_executed(view: &dyn StateReader, key: RequestKey) -> Result<bool, MetadataError> {
+    Ok(kept(&Transaction::open(view)?, key)?.is_some())
+}
+
+/// Changes nothing. The result is kept like that of every command with a request key.
+pub fn record(_: &mut Transaction<'_>, _: &RecordRequest) -> Result<(), MetadataError> {
+    Ok(())
+}
+
+fn kept(
+    tx: &Transaction<'_>,
+    RequestKey { id, first_tried, .. }: RequestKey,
+) -> Result<Option<Vec<u8>>, MetadataError> {
+    if let Some(record) = tx.get(REQUESTS, id)? {
+        return Ok(Some(record.result));
+    }
+    let counters = &tx.counters;
+    if is_over(counters.time, first_tried) || first_tried < counters.forgotten_before {
+        return Err(Refusal::OutcomeUnknown.into());
+    }
+    Ok(None)
+}
+
+/// Keeps the result of a request, and removes the oldest results if there are too many.
+fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) -> Result<(), StateError> {
+    let (bytes, kept) = (kept_bytes(record), REQUEST_ORDER.bounds(&tx.state)?);
+    if kept.next - kept.first >= REQUESTS_KEPT_MAX {
+        forget_oldest(tx)?;
+    }
+    while tx.counters.oldest_request.is_some() && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX {
+        forget_oldest(tx)?;
+    }
+    tx.put(REQUESTS, request, record);
+    tx.counters.oldest_request.get_or_insert(record.at);
+    tx.counters.request_bytes += bytes;
+    REQUEST_ORDER.push(&mut tx.state, &request)
+}
+
+/// Removes some of the expired request results. This runs for every log entry.
+pub fn expire(tx: &mut Transaction<'_>) -> Result<(), StateError> {
+    for _ in 0..REQUESTS_EXPIRED_PER_ENTRY_MAX {
+        if !tx.counters.oldest_request.is_some_and(|oldest| is_over(tx.counters.time, oldest)) {
+            break;
+        }
+        forget_oldest(tx)?;
+    }
+    Ok(())
+}
+
+/// Removes the oldest request result. At least one must exist.
+fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
+    let kept = REQUEST_ORDER.bounds(&tx.state)?;
+    let (request, record) = numbered(tx, kept.first)?;
+    tx.delete(REQUESTS, request);
+    REQUEST_ORDER.pop(&mut tx.state, kept.first)?;
+    let next = (kept.first + 1 < kept.next).then(|| numbered(tx, kept.first + 1)).transpose()?;
+    let counters = &mut tx.counters;
+    counters.oldest_request = next.map(|(_, next)| next.at);
+    counters.request_bytes = counters.request_bytes.saturating_sub(kept_bytes(&record));
+    counters.forgotten_before = counters.forgotten_before.max(ClusterTime(record.at.0.saturating_add(1)));
+    Ok(())
+}
+
+fn numbered(tx: &Transaction<'_>, number: u64) -> Result<(RequestId, RequestRecord), StateError> {
+    let request = REQUEST_ORDER.referred(&tx.state, number)?;
+    Ok((request, REQUESTS.referred(&tx.state, request)?))
+}
+
+fn is_over(now: ClusterTime, since: ClusterTime) -> bool {
+    now.0.saturating_sub(since.0) > REQUEST_KEPT_MS
+}
+
+fn kept_bytes(record: &RequestRecord) -> u64 {
+    OVERHEAD_BYTES + record.to_bytes().len() as u64
+}

@@ -1,0 +1,95 @@
+//! The registered storage nodes, to be kept in memory: nearly every request of a client needs some of them.
+
+use super::query;
+use crate::id::{NodeId, StoreId};
+use crate::location::{DomainKind, Domains};
+use crate::meta::record::NodeRecord;
+use crate::meta::state::{NODES, TOKEN_SECRET};
+use crate::meta::table::{StateError, StateOverlay, StateReader};
+use crate::token::{StoreKey, TokenSecret};
+use crate::wire::metadata::NodeMode;
+use std::collections::BTreeMap;
+
+/// All storage nodes that are registered in a metadata state, and their keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StorageNodes {
+    records: BTreeMap<NodeId, NodeRecord>,
+    domains: BTreeMap<NodeId, Domains>,
+    keys: BTreeMap<NodeId, StoreKey>,
+    leader_key: Option<StoreKey>,
+    staying_hosts: usize,
+}
+
+impl StorageNodes {
+    /// Reads the storage nodes from a metadata state.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
+        let nodes = query::all_nodes(view)?;
+        let domains = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let staying = nodes.iter().filter(|record| record.mode.stays()).map(|record| record.location.domains());
+        let staying_hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
+        let secret = query::token_secret(view)?;
+        let key = |&NodeRecord { node, store, mode, .. }| {
+            // A removed node gets a key that it does not know, so that it cannot prove copies any more.
+            Some((node, secret?.key(node, if mode == NodeMode::Removed { StoreId(!store.0) } else { store })))
+        };
+        let keys = nodes.iter().filter_map(key).collect();
+        let records = nodes.into_iter().map(|record| (record.node, record)).collect();
+        Ok(StorageNodes {
+            records,
+            domains,
+            keys,
+            staying_hosts,
+            leader_key: secret.as_ref().map(TokenSecret::leader_key),
+        })
+    }
+
+    /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
+    #[must_use]
+    pub fn have_changed(state: &StateOverlay<'_>) -> bool {
+        NODES.is_changed_in(state) || TOKEN_SECRET.is_changed_in(state)
+    }
+
+    /// Returns the record of a storage node, or `None` if the node has never registered.
+    #[must_use]
+    pub fn get(&self, node: NodeId) -> Option<&NodeRecord> {
+        self.records.get(&node)
+    }
+
+    /// Returns the records of all storage nodes that are not removed, ordered by id.
+    pub fn iter(&self) -> impl Iterator<Item = &NodeRecord> {
+        self.records.values().filter(|record| record.mode != NodeMode::Removed)
+    }
+
+    /// Returns the failure domains of a storage node.
+    #[must_use]
+    pub fn domains(&self, node: NodeId) -> Domains {
+        self.domains.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Returns the nodes that stay in the cluster, with their failure domains.
+    pub fn staying(&self) -> impl Iterator<Item = (NodeId, Domains)> {
+        self.iter().filter(|record| record.mode.stays()).map(|record| (record.node, self.domains(record.node)))
+    }
+
+    /// Returns the number of hosts of the nodes that stay in the cluster.
+    #[must_use]
+    pub fn staying_hosts(&self) -> usize {
+        self.staying_hosts
+    }
+
+    /// Returns the key with which metadata leaders sign what clients bring back to them, or `None` if the cluster is not
+    /// initialised.
+    #[must_use]
+    pub fn leader_key(&self) -> Option<StoreKey> {
+        self.leader_key
+    }
+
+    /// Returns the key of a storage node with its current data directory, or `None` if the node has never registered.
+    #[must_use]
+    pub fn key(&self, node: NodeId) -> Option<StoreKey> {
+        self.keys.get(&node).copied()
+    }
+}

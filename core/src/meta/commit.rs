@@ -1,0 +1,9 @@
+//! How files get their bytes: uploads, and the commit.
+
+pub mod change;
+pub mod checked;
+pub mod new_content;
+pub mod open_upload;
+pub mod resume;
+pub mod small_file;
+pub mod upload;

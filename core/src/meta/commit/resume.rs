@@ -1,0 +1,145 @@
+//! Resumes interrupted uploads: a new run of the client takes over the open upload of an earlier run.
+//!
+//! An upload matches if it has the requested name, source size, modification time, chunk size and number of copies. The new run
+//! exchanges the nonce (random id) of the upload, so that all further requests of the earlier run are refused.
+
+use super::upload;
+use super::upload::UploadRecords;
+use crate::id::{BlobNumber, GroupIndex};
+use crate::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
+use crate::meta::blob::allocation;
+use crate::meta::blob::allocation::Allocation;
+use crate::meta::blob::generation::StoreGenerations;
+use crate::meta::record::{BlobRecord, BlobState, OpenBlob, UploadRecord};
+use crate::meta::state::{BLOBS, GROUPS, Transaction, UPLOADS};
+use crate::meta::table::{MetadataError, StateReader};
+use crate::wire::metadata::{FoundUpload, LocateUpload, RecordedChunk, ResumeUpload, ResumedUpload, UploadDifference};
+
+/// The progress of one group of an open upload, like [`crate::wire::metadata::UploadGroup`] but without addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenGroup {
+    /// The storage nodes that are currently assigned to the group.
+    pub allocation: Allocation,
+    /// The chunks of the group that have enough copies for an acknowledged write.
+    pub chunks: Vec<RecordedChunk>,
+}
+
+/// The result of the search for an open upload that can be resumed.
+enum UploadMatch {
+    /// Nothing has to change: no upload matches, or it already has the nonce of the request.
+    Settled(FoundUpload),
+    /// This upload can be taken over.
+    Fits(Box<UploadRecords>),
+}
+
+/// Takes over the newest open upload that matches the request, if there is one. The upload gets the nonce (random id)
+/// of the request, so that its previous owner can no longer change it.
+pub fn resume(tx: &mut Transaction<'_>, request: &ResumeUpload) -> Result<FoundUpload, MetadataError> {
+    let found = match search(&tx.state, request)? {
+        UploadMatch::Settled(found) => return Ok(found),
+        UploadMatch::Fits(found) => *found,
+    };
+    let (answer, UploadRecords { upload, blob, open }) = (resumed(&found), found);
+    tx.delete(UPLOADS, open.nonce);
+    let upload = UploadRecord { user: tx.request.user.clone(), source_time: Some(request.source_time), ..upload };
+    tx.put(UPLOADS, request.nonce, &upload);
+    let state = BlobState::Open(OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open });
+    tx.put(BLOBS, upload.blob, &BlobRecord { state, ..blob });
+    Ok(answer)
+}
+
+/// Returns the result of [`ResumeUpload`] if the request changes nothing. Returns `None` if there is an upload to take
+/// over, so that the leader has to write the command to the log.
+///
+/// # Errors
+/// Fails if the command would be refused in the current state.
+pub fn resumption_state(view: &dyn StateReader, request: &ResumeUpload) -> Result<Option<FoundUpload>, MetadataError> {
+    Ok(if let UploadMatch::Settled(found) = search(view, request)? { Some(found) } else { None })
+}
+
+fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload {
+    FoundUpload::Resumed(ResumedUpload {
+        blob: upload.blob,
+        replication: blob.copies(),
+        groups: open.groups,
+        reported: open.reported,
+    })
+}
+
+/// Finds the newest open upload that matches the request.
+fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch, MetadataError> {
+    if let Some(ours) = UPLOADS.get(view, request.nonce)? {
+        return Ok(UploadMatch::Settled(resumed(&upload::read(view, ours.blob)?)));
+    }
+    let replication = upload::copies(view, &request.target, request.replication)?;
+    let mut newest = None;
+    for blob in
+        upload::of_name(view, &upload::whole_name(view, &request.target)?)?.into_iter().take(RESUME_CANDIDATES_MAX)
+    {
+        let found = upload::read(view, blob)?;
+        // Another client may still be appending or editing.
+        if found.upload.source_time.is_none() {
+            continue;
+        }
+        match difference(request, replication, &found) {
+            None => return Ok(UploadMatch::Fits(Box::new(found))),
+            Some(difference) => newest = newest.or(Some(difference)),
+        }
+    }
+    Ok(UploadMatch::Settled(newest.map_or(FoundUpload::Nothing, FoundUpload::Other)))
+}
+
+/// Returns the first difference between an open upload and the request, or `None` if they match.
+fn difference(
+    request: &ResumeUpload,
+    replication: u8,
+    UploadRecords { upload, blob, .. }: &UploadRecords,
+) -> Option<UploadDifference> {
+    if upload.size_hint != Some(request.size) {
+        Some(UploadDifference::Size)
+    } else if upload.source_time != Some(request.source_time) && !request.compared {
+        Some(UploadDifference::Modified)
+    } else if blob.chunk_size != request.chunk_size {
+        Some(UploadDifference::ChunkSize)
+    } else if blob.copies() != replication {
+        Some(UploadDifference::Replication)
+    } else {
+        None
+    }
+}
+
+/// Returns the progress of an open upload, for consecutive groups of chunks. Chunks with too few copies are left out,
+/// because the client must send them again.
+///
+/// # Errors
+/// [`UploadGone`](crate::refusal::Refusal::UploadGone) if the caller does not own the upload.
+pub fn locate_upload(view: &dyn StateReader, request: &LocateUpload) -> Result<Vec<OpenGroup>, MetadataError> {
+    let (record, open) = allocation::find_open(view, request.blob, request.nonce)?;
+    let mut generations = StoreGenerations::default();
+    let limit = (request.limit as usize).min(LOCATE_PAGE_MAX);
+    (request.first.0..open.groups)
+        .take(limit)
+        .map(|group| open_group(view, request.blob, GroupIndex(group), &record, &mut generations))
+        .collect()
+}
+
+fn open_group(
+    view: &dyn StateReader,
+    number: BlobNumber,
+    index: GroupIndex,
+    record: &BlobRecord,
+    generations: &mut StoreGenerations,
+) -> Result<OpenGroup, MetadataError> {
+    let group = GROUPS.referred(view, (number, index))?;
+    let mut chunks = Vec::new();
+    for slot in generations.safe(view, &group, record.copies())?.slots() {
+        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
+        let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
+        let index = index.chunk(slot);
+        let length = record.chunk_length(index);
+        chunks.push(RecordedChunk { index, epoch: placement.epoch, length, checksum });
+    }
+    let nodes = generations.present(view, &group)?;
+    let allocation = Allocation { nodes, ..allocation::allocation(view, (number, record), index, &group)? };
+    Ok(OpenGroup { allocation, chunks })
+}

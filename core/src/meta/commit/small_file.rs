@@ -1,0 +1,178 @@
+//! Small files: they have one chunk, and one log entry stores them.
+//!
+//! 1. The leader reserves many blob numbers with one log entry ([`reserve`]).
+//! 2. For a small file, it gives the client one of these numbers and storage nodes for the chunk, with a signature. Metadata
+//!    does not change.
+//! 3. The client sends the chunk, and brings everything back with its commit. The leader checks the signature, and that the
+//!    storage nodes have the chunk ([`confirm_small_file`]). The commit creates the blob ([`store`]).
+//!
+//! Until then, storage nodes may have a chunk that metadata does not know. They keep it while its number is reserved.
+//!
+//! If a commit is refused because the time is over or a copy is lost, this is so for ever. Then no other try of it can succeed,
+//! and the client may upload the bytes in the usual way.
+
+use super::upload;
+use crate::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
+use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::meta::blob::allocation;
+use crate::meta::blob::allocation::Allocation;
+use crate::meta::cluster::query;
+use crate::meta::cluster::storage_nodes::StorageNodes;
+use crate::meta::record::{BlobRecord, BlobState, GroupRecord, PlacedNode, ReservedIds};
+use crate::meta::state::{BLOBS, Transaction};
+use crate::meta::table::{MetadataError, StateReader};
+use crate::quorum::{Redundancy, WriteQuorum};
+use crate::refusal::Refusal;
+use crate::settings::write_quorum;
+use crate::time::ClusterTime;
+use crate::token::CopyProof;
+use crate::unit::ChunkSize;
+use crate::wire::metadata::{ChunkReport, PrepareBlob, PreparedBlob, SmallUpload};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Reserves blob numbers for small files. Only the leader that wrote the command uses them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReserveIds {
+    /// A random number, so that no other command is mistaken for a repetition of this one.
+    pub random: u64,
+}
+
+/// A small blob whose chunk is durable, as the leader has checked it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SmallBlob {
+    /// The id of the blob. The leader has reserved its number.
+    pub blob: BlobId,
+    /// Until when it can be committed, in cluster time.
+    pub until: ClusterTime,
+    /// The chunk size of the file.
+    pub chunk_size: ChunkSize,
+    /// The number of copies that the chunk should have.
+    pub replication: u8,
+    /// The storage nodes to which the chunk was sent, as registered when the leader checked the proofs.
+    pub nodes: Vec<PlacedNode>,
+    /// The only chunk, and those nodes that have proved to the leader that they have it.
+    pub chunk: ChunkReport,
+}
+
+/// The position of the only chunk.
+const CHUNK: ChunkIndex = ChunkIndex(0);
+
+/// Returns the storage nodes that the leader has chosen for the chunk of a small file. They accept no larger chunks than that
+/// of a small file.
+#[must_use]
+pub fn small_file_placement(
+    blob: BlobId,
+    chunk_size: ChunkSize,
+    write_quorum: WriteQuorum,
+    nodes: Vec<NodeId>,
+) -> Allocation {
+    let chunk_size = ChunkSize::try_from(SMALL_FILE_BYTES_MAX).map_or(chunk_size, |largest| largest.min(chunk_size));
+    Allocation { blob, group: GroupIndex(0), epoch: Epoch::FIRST, chunk_size, write_quorum, nodes }
+}
+
+/// Reserves the next blob numbers.
+pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, MetadataError> {
+    let counters = &mut tx.counters;
+    let next = BlobNumber(counters.next_blob.0 + RESERVED_IDS);
+    let ids = std::mem::replace(&mut counters.next_blob, next)..next;
+    let reserved = ReservedIds { ids, until: counters.time.plus(Duration::from_millis(RESERVED_IDS_MS)) };
+    let mut ranges: Vec<ReservedIds> = counters.reserved_now().cloned().collect();
+    if ranges.len() >= RESERVED_RANGES_MAX {
+        ranges.remove(0);
+    }
+    ranges.push(reserved.clone());
+    counters.reserved = ranges;
+    Ok(reserved)
+}
+
+/// Returns the record of the only chunk. Fails if its copies do not count, or are too few.
+fn group(
+    tx: &Transaction<'_>,
+    nodes: &[PlacedNode],
+    replication: u8,
+    (chunk, chunk_size): (&ChunkReport, ChunkSize),
+) -> Result<GroupRecord, MetadataError> {
+    let length_max = chunk_size.bytes().min(SMALL_FILE_BYTES_MAX);
+    if chunk.index != CHUNK || chunk.length == 0 || chunk.length > length_max {
+        return Err(Refusal::BadReport.into());
+    }
+    let ids: Vec<NodeId> = nodes.iter().map(|placed| placed.node).collect();
+    let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
+    let holders: BTreeSet<NodeId> = chunk.holders.iter().copied().collect();
+    if holders.len() < usize::from(write_quorum(replication)) {
+        return Err(Refusal::CopiesLost.into());
+    }
+    let placed = group.current().select(holders).ok_or(Refusal::BadReport)?;
+    // A node may have registered with another data directory since the leader checked its proof.
+    if !placed.iter().all(|holder| nodes.contains(holder)) {
+        return Err(Refusal::CopiesLost.into());
+    }
+    group.put_chunk(CHUNK.slot(), chunk.checksum);
+    group.add_holders(CHUNK.slot(), &placed);
+    Ok(group)
+}
+
+/// Returns the number of copies of a small blob, and the durable ones that its write needs.
+///
+/// # Errors
+/// Fails if a commit to the target would fail now.
+pub fn preparation_state(view: &dyn StateReader, request: &PrepareBlob) -> Result<(u8, WriteQuorum), MetadataError> {
+    let replication = upload::copies(view, &request.target, request.replication)?;
+    Ok((replication, query::quorum(view, replication)?))
+}
+
+/// Checks that the leader has given out what a client brings back, and that the reported copies are proved and are the write
+/// quorum that it has signed. If not, the result names no copies, and the commit is refused unless an earlier try was executed.
+/// `client` is the name in the certificate of the client.
+///
+/// # Errors
+/// [`Refusal::TokenInvalid`] if the leader has not signed this for this client, [`Refusal::Malformed`]. Also fails if `nodes`
+/// is outdated.
+pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUpload) -> Result<SmallBlob, Refusal> {
+    let SmallUpload { prepared: PreparedBlob { replication, placement, permit }, chunk_size, mut chunk } = upload;
+    let key = nodes.leader_key().ok_or(Refusal::Unavailable)?;
+    // Whether its time is over is decided when the entry is applied, after all earlier tries.
+    key.check(&placement.permission(client), &permit, ClusterTime(0))?;
+    let placed = placement.nodes.iter().map(|address| {
+        let generation = nodes.get(address.node).ok_or(Refusal::Malformed)?.generation;
+        Ok(PlacedNode { node: address.node, generation })
+    });
+    let placed = placed.collect::<Result<_, Refusal>>()?;
+    let id = ChunkId { blob: placement.blob, index: CHUNK };
+    let proofs = std::mem::take(&mut chunk.proofs);
+    let is_proved = |(holder, proof): (&NodeId, &CopyProof)| {
+        nodes.key(*holder).is_some_and(|key| key.proves(id, placement.epoch, chunk.checksum, proof))
+    };
+    // The quorum of the cluster can change. The signed one gives each try of the request the same result.
+    let has_quorum = placement.has_quorum(|node| chunk.holders.contains(&node));
+    if !has_quorum || proofs.len() != chunk.holders.len() || !chunk.holders.iter().zip(&proofs).all(is_proved) {
+        chunk.holders.clear();
+    }
+    Ok(SmallBlob { blob: placement.blob, until: permit.expires, chunk_size, replication, nodes: placed, chunk })
+}
+
+/// Creates a small blob. The caller gives it a user.
+///
+/// # Errors
+/// [`Refusal::TokenExpired`] if its time is over, [`Refusal::CopiesLost`] if a copy was not proved or its node has replaced its
+/// disk, [`Refusal::UploadGone`] if another commit has used it.
+pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, MetadataError> {
+    let SmallBlob { blob, until, chunk_size, replication, ref nodes, ref chunk } = *small;
+    if tx.get(BLOBS, blob.number)?.is_some() {
+        return Err(Refusal::UploadGone.into());
+    }
+    if tx.counters.time > until || !tx.counters.is_reserved(blob.number) {
+        return Err(Refusal::TokenExpired.into());
+    }
+    if !(1..=REPLICATION_MAX).contains(&replication) {
+        return Err(Refusal::Malformed.into());
+    }
+    let group = group(tx, nodes, replication, (chunk, chunk_size))?;
+    tx.put_group(blob.number, CHUNK.group(), &group, replication)?;
+    let state = BlobState::Stored { length: chunk.length.into(), first_user: None };
+    let record = BlobRecord { random: blob.random, chunk_size, redundancy: Redundancy::Copies(replication), state };
+    tx.put(BLOBS, blob.number, &record);
+    Ok(record)
+}

@@ -1,0 +1,180 @@
+//! Opens and ends uploads. Each name has a list of its open uploads, newest first.
+
+use crate::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
+use crate::limit::OPEN_UPLOADS_PER_NAME_MAX;
+use crate::meta::blob::allocation;
+use crate::meta::blob::allocation::{Allocation, PlacementNeed};
+use crate::meta::cluster::query;
+use crate::meta::inode::{description, inodes};
+use crate::meta::record::{BlobRecord, BlobState, GroupRecord, InodeBody, InodeRecord, OpenBlob, UploadRecord};
+use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::{path, replication};
+use crate::name::FileName;
+use crate::quorum::Redundancy;
+use crate::refusal::Refusal;
+use crate::wire::metadata::{CreateBlob, FileType, UploadTarget};
+use serde::{Deserialize, Serialize};
+
+/// Opens an upload of a new blob.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateUpload {
+    /// The request of the client.
+    pub request: CreateBlob,
+    /// The storage nodes for the first group of chunks; empty if the blob is known to be empty.
+    pub nodes: Vec<NodeId>,
+    /// The random part of the new [`BlobId`](crate::id::BlobId), chosen by the leader.
+    pub random: u64,
+}
+
+/// An open upload, like [`CreatedBlob`](crate::wire::metadata::CreatedBlob) but without the addresses of nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreatedUpload {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The number of copies that each chunk of the blob should have.
+    pub replication: u8,
+    /// The storage nodes for the first group of chunks; absent if the blob is known to be empty.
+    pub first_group: Option<Allocation>,
+}
+
+/// Opens an upload, and assigns storage nodes to its first group of chunks. Repeating the command has no further effect.
+pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<CreatedUpload, MetadataError> {
+    let CreateUpload { request, nodes, random } = command;
+    if let Some(created) = created(&tx.state, request.nonce)? {
+        return Ok(created);
+    }
+    let replication = copies(&tx.state, &request.target, request.replication)?;
+    // The target may have got fewer copies since the leader chose the nodes.
+    let nodes =
+        if request.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
+    let is_empty = nodes.is_empty() && request.size_hint == Some(0);
+    let placed = (!is_empty).then(|| allocation::place(tx, nodes, replication)).transpose()?;
+    let (blob, name) = (tx.draw_blob(), whole_name(&tx.state, &request.target)?);
+    let open = OpenBlob {
+        nonce: request.nonce,
+        progress: tx.counters.time,
+        groups: u32::from(placed.is_some()),
+        reported: 0,
+        highest: None,
+        short: None,
+        losses: tx.counters.losses,
+    };
+    let redundancy = Redundancy::Copies(replication);
+    tx.put(
+        BLOBS,
+        blob,
+        &BlobRecord { random: *random, chunk_size: request.chunk_size, redundancy, state: BlobState::Open(open) },
+    );
+    if let Some(nodes) = placed {
+        tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
+    }
+    let mut blobs = of_name(&tx.state, &name)?;
+    blobs.insert(0, blob);
+    blobs.truncate(OPEN_UPLOADS_PER_NAME_MAX);
+    tx.put(OPEN_UPLOADS, name.to_string(), &blobs);
+    let CreateBlob { nonce, size_hint, source_time, .. } = *request;
+    let record = UploadRecord { blob, user: tx.request.user.clone(), name, size_hint, source_time };
+    tx.put(UPLOADS, nonce, &record);
+    tx.counters.open_uploads += 1;
+    Ok(created(&tx.state, nonce)?.ok_or_else(|| UPLOADS.damaged(nonce))?)
+}
+
+/// Returns the open upload with this nonce (random id), if there is one.
+fn created(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<CreatedUpload>, StateError> {
+    let Some(UploadRecord { blob, .. }) = UPLOADS.get(view, nonce)? else { return Ok(None) };
+    let record = BLOBS.referred(view, blob)?;
+    let group = GROUPS.get(view, (blob, GroupIndex(0)))?;
+    let first_group =
+        group.map(|group| allocation::allocation(view, (blob, &record), GroupIndex(0), &group)).transpose()?;
+    Ok(Some(CreatedUpload { blob, replication: record.copies(), first_group }))
+}
+
+/// Returns whether the leader has to choose storage nodes before it proposes [`CreateUpload`].
+///
+/// # Errors
+/// Fails if the command would be refused in the current state.
+pub fn creation_state(
+    view: &dyn StateReader,
+    request: &CreateBlob,
+) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
+    if let Some(created) = created(view, request.nonce)? {
+        return Ok(PlacementNeed::Done(created));
+    }
+    let replication = copies(view, &request.target, request.replication)?;
+    Ok(PlacementNeed::Needed { replication, write_quorum: query::quorum(view, replication)? })
+}
+
+/// Returns the number of copies of a new blob: what was `asked` for, or else that of the file or directory that it is meant for.
+/// Fails if a commit to the target would fail now.
+pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) -> Result<u8, MetadataError> {
+    query::cluster(view)?.ok_or(Refusal::Unavailable)?;
+    let of_file = |id| match inodes::usable(view, None, id)?.ok_or(Refusal::NotFound)? {
+        InodeRecord { body: InodeBody::File(_, redundancy), attributes, .. }
+            if attributes.file_type == FileType::Regular =>
+        {
+            Ok(redundancy.copies())
+        }
+        _ => Err(MetadataError::from(Refusal::NotRegularFile)),
+    };
+    let default = match target {
+        UploadTarget::Inode(id) => of_file(*id)?,
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
+            match (target, path::occupant(view, path)?) {
+                (UploadTarget::Create(_), (_, Some(_))) => return Err(Refusal::NameExists.into()),
+                (UploadTarget::Append(_), (_, Some(file))) => of_file(file)?,
+                (_, (directory, _)) => replication::inherited(view, directory)?,
+            }
+        }
+    };
+    replication::allowed(view, asked, default)
+}
+
+/// Returns the whole name that the target of an upload has now.
+pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileName, MetadataError> {
+    let name_of = |id| description::name_of(view, id, &inodes::referred(view, id)?);
+    match target {
+        UploadTarget::Inode(id) => Ok(name_of(*id)?),
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => match path.start {
+            InodeId::ROOT => Ok(path.name.clone()),
+            start => {
+                FileName::new(format!("{}/{}", name_of(start)?, path.name)).map_err(|_| Refusal::NameTooLong.into())
+            }
+        },
+    }
+}
+
+/// Ends an open upload: it can no longer be found by its nonce or its name. The caller changes the record of its blob.
+pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
+    let UploadRecord { blob, name, .. } = UPLOADS.referred(&tx.state, nonce)?;
+    tx.delete(UPLOADS, nonce);
+    tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
+    let mut blobs = of_name(&tx.state, &name)?;
+    blobs.retain(|listed| *listed != blob);
+    if blobs.is_empty() {
+        tx.delete(OPEN_UPLOADS, name.to_string());
+    } else {
+        tx.put(OPEN_UPLOADS, name.to_string(), &blobs);
+    }
+    Ok(())
+}
+
+/// Returns the blobs of the open uploads of a name, newest first.
+pub fn of_name(view: &dyn StateReader, name: &FileName) -> Result<Vec<BlobNumber>, StateError> {
+    Ok(OPEN_UPLOADS.get(view, name.to_string())?.unwrap_or_default())
+}
+
+/// The records of an open upload.
+pub struct UploadRecords {
+    pub upload: UploadRecord,
+    pub blob: BlobRecord,
+    /// The state in `blob`.
+    pub open: OpenBlob,
+}
+
+/// Reads the upload of a blob that must be open.
+pub fn read(view: &dyn StateReader, number: BlobNumber) -> Result<UploadRecords, StateError> {
+    let blob = BLOBS.referred(view, number)?;
+    let BlobState::Open(open) = blob.state.clone() else { return Err(BLOBS.damaged(number).into()) };
+    Ok(UploadRecords { upload: UPLOADS.referred(view, open.nonce)?, blob, open })
+}

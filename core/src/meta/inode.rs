@@ -1,0 +1,11 @@
+//! Files and directories by their ids: versions, extents and the trash. Nothing here follows a path.
+
+pub mod content;
+pub mod description;
+pub mod extent;
+pub mod inodes;
+pub mod layout;
+pub mod need;
+pub mod reservation;
+pub mod trash;
+pub mod version;

@@ -1,0 +1,114 @@
+//! Describes inodes for clients, and finds their whole names.
+
+use super::inodes;
+use crate::id::InodeId;
+use crate::limit::NAME_BYTES_MAX;
+use crate::meta::record::{
+    DirectoryState, InodeBody, InodePlace, InodeRecord, Link, OldVersion, VersionLayout, VersionRecord,
+};
+use crate::meta::state::{INODES, TRASH};
+use crate::meta::table::{StateError, StateReader};
+use crate::name::FileName;
+use crate::quorum::Redundancy;
+use crate::wire::metadata::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry};
+
+/// Returns the whole name of an entry.
+pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {
+    let (mut text, mut directory) = (link.component.clone(), link.directory);
+    while directory != InodeId::ROOT {
+        let record = inodes::referred(view, directory)?;
+        // Without the limit, directories that contain each other would make this an endless loop.
+        let above =
+            record.first_link().filter(|_| text.len() <= NAME_BYTES_MAX).ok_or_else(|| INODES.damaged(directory))?;
+        (text, directory) = (format!("{}/{text}", above.component), above.directory);
+    }
+    FileName::new(text).map_err(|_| INODES.damaged(link.directory).into())
+}
+
+/// Returns a whole name that an inode has, or the last one that it had.
+pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<FileName, StateError> {
+    let name = match &record.place {
+        InodePlace::Root => None,
+        InodePlace::Linked { first, .. } => Some(whole_name(view, first)?),
+        InodePlace::Trash(key) => TRASH.referred(view, *key)?.origin.map(|origin| origin.name),
+    };
+    Ok(name.unwrap_or_else(|| FileName::of_nameless(id)))
+}
+
+/// Returns the whole name under which an old version was replaced, or else a name of its file.
+pub fn name_of_old(view: &dyn StateReader, inode: InodeId, old: &OldVersion) -> Result<FileName, StateError> {
+    match (TRASH.referred(view, old.trash)?.origin, inodes::get(view, inode)?) {
+        (Some(origin), _) => Ok(origin.name),
+        (None, Some(record)) => name_of(view, inode, &record),
+        (None, None) => Ok(FileName::of_nameless(inode)),
+    }
+}
+
+/// Returns the metadata of a file or directory under the name `name`.
+pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
+    let (links, parent) = (record.links(), record.first_link().map_or(InodeId::ROOT, |link| link.directory));
+    let InodeRecord { attributes, changed, extended, body, .. } = record;
+    match body {
+        InodeBody::File(version, redundancy) => ListEntry::File(FileInfo {
+            changed,
+            links,
+            extended,
+            ..of_version(inode, name, (&version, redundancy), attributes)
+        }),
+        InodeBody::Directory(DirectoryState { entries, subdirectories, is_kept, .. }) => {
+            ListEntry::Directory(DirectoryInfo {
+                inode,
+                parent,
+                name,
+                entries,
+                subdirectories,
+                is_kept,
+                attributes,
+                changed,
+                extended,
+            })
+        }
+    }
+}
+
+/// Like [`entry`] for an inode that must be a file.
+pub fn file(inode: InodeId, name: FileName, record: InodeRecord) -> Result<FileInfo, StateError> {
+    if let ListEntry::File(info) = entry(inode, name, record) { Ok(info) } else { Err(INODES.damaged(inode).into()) }
+}
+
+/// Like [`entry`] for an inode that must be a directory.
+pub fn directory(inode: InodeId, name: FileName, record: InodeRecord) -> Result<DirectoryInfo, StateError> {
+    if let ListEntry::Directory(info) = entry(inode, name, record) {
+        Ok(info)
+    } else {
+        Err(INODES.damaged(inode).into())
+    }
+}
+
+/// Returns the metadata of a version that has no names.
+pub fn of_version(
+    inode: InodeId,
+    name: FileName,
+    (version, redundancy): (&VersionRecord, Redundancy),
+    attributes: FileAttributes,
+) -> FileInfo {
+    let (blob, extents, stored_bytes) = match version.layout {
+        VersionLayout::Whole(blob) => (Some(blob), 0, version.size),
+        VersionLayout::Extents { count, stored } => (None, count, stored),
+    };
+    FileInfo {
+        inode,
+        name,
+        commit: version.commit,
+        size: version.size,
+        chunk_size: version.chunk_size,
+        replication: redundancy.copies(),
+        attributes,
+        changed: version.committed_at,
+        links: 0,
+        blob,
+        extents,
+        stored_bytes,
+        extended: ExtendedAttributes::default(),
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads and writes inodes, and keeps the totals of the cluster up to date.
+
+use super::trash;
+use crate::id::InodeId;
+use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
+use crate::meta::state::{INODES, Transaction};
+use crate::meta::table::{StateError, StateReader};
+use crate::time::{ClusterTime, FileTime};
+use crate::wire::metadata::{ExtendedAttributes, FileAttributes, FileType};
+
+/// Returns an inode, whether it has a name or not. The root exists before anything is written to it.
+pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, StateError> {
+    let root = || new_directory(InodePlace::Root, FileTime::default().into(), FileTime::default(), true);
+    Ok(INODES.get(view, id)?.or_else(|| (id == InodeId::ROOT).then(root)))
+}
+
+/// Returns an inode that another record refers to.
+pub fn referred(view: &dyn StateReader, id: InodeId) -> Result<InodeRecord, StateError> {
+    Ok(get(view, id)?.ok_or_else(|| INODES.damaged(id))?)
+}
+
+/// Returns a directory that another record refers to.
+pub fn referred_directory(view: &dyn StateReader, id: InodeId) -> Result<(InodeRecord, DirectoryState), StateError> {
+    let record = referred(view, id)?;
+    let state = record.directory().ok_or_else(|| INODES.damaged(id))?;
+    Ok((record, state))
+}
+
+/// Returns an inode that requests can use: one with a name, or a file in the trash that has not expired. `now` is the cluster
+/// time during a log entry.
+pub fn usable(
+    view: &dyn StateReader,
+    now: Option<ClusterTime>,
+    id: InodeId,
+) -> Result<Option<InodeRecord>, StateError> {
+    let Some(record) = get(view, id)? else { return Ok(None) };
+    let InodePlace::Trash(key) = record.place else { return Ok(Some(record)) };
+    Ok((record.version().is_some() && !trash::has_expired(view, now, key)?).then_some(record))
+}
+
+/// Returns the record of an empty directory that is created at the time `now`.
+pub fn new_directory(place: InodePlace, attributes: FileAttributes, now: FileTime, is_kept: bool) -> InodeRecord {
+    InodeRecord {
+        attributes: FileAttributes { file_type: FileType::Regular, ..attributes },
+        changed: now,
+        extended: ExtendedAttributes::default(),
+        place,
+        body: InodeBody::Directory(DirectoryState { is_kept, ..DirectoryState::default() }),
+    }
+}
+
+/// Writes an inode. No inode may be written in another way.
+pub fn put(tx: &mut Transaction<'_>, id: InodeId, record: &InodeRecord) -> Result<(), StateError> {
+    if record.version().is_some() {
+        uncount(tx, id)?;
+        count(&mut tx.counters, record, u64::wrapping_add);
+    }
+    tx.put(INODES, id, record);
+    Ok(())
+}
+
+/// Deletes an inode. The caller has removed its names and its extents.
+pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
+    uncount(tx, id)?;
+    tx.delete(INODES, id);
+    Ok(())
+}
+
+fn uncount(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
+    INODES.get(&tx.state, id)?.inspect(|old| count(&mut tx.counters, old, u64::wrapping_sub));
+    Ok(())
+}
+
+/// Adds a file to the totals, or subtracts it. They wrap, so that they are right again when huge sparse files are gone.
+fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> u64) {
+    match record.version() {
+        Some(version) if record.links() == 0 => counters.removed_bytes = change(counters.removed_bytes, version.size),
+        Some(version) => {
+            (counters.files, counters.file_bytes) =
+                (change(counters.files, 1), change(counters.file_bytes, version.size))
+        }
+        None => {}
+    }
+}

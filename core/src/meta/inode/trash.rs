@@ -1,0 +1,79 @@
+//! The trash keeps removed names and old versions for a while. So running downloads can finish, and users can restore what they
+//! have deleted. Until an item expires, repair keeps its copies.
+
+use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
+use crate::meta::cluster::query;
+use crate::meta::record::{Retention, TrashKey, TrashRecord};
+use crate::meta::state::{CLUSTER, REMOVED, TRASH, Transaction};
+use crate::meta::table::{StateError, StateReader};
+use crate::time::ClusterTime;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Adds an item, which is removed now.
+pub fn add(tx: &mut Transaction<'_>, retention: Retention, record: &TrashRecord) -> TrashKey {
+    let key = TrashKey { retention, at: tx.counters.time, number: tx.counters.next_trash };
+    tx.counters.next_trash += 1;
+    put(tx, key, record);
+    key
+}
+
+/// Writes an item under a key of the caller's choice.
+pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
+    let first = &mut tx.counters.first_in_trash[key.retention as usize];
+    *first = key.at.min(*first);
+    tx.put(TRASH, key, record);
+    record.listed_as(key).into_iter().for_each(|name| tx.put(REMOVED, name, &key.at));
+}
+
+/// Removes an item and returns it. The caller changes or removes what the item has kept.
+pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, StateError> {
+    let record = TRASH.referred(&tx.state, key)?;
+    tx.delete(TRASH, key);
+    record.listed_as(key).into_iter().for_each(|name| tx.delete(REMOVED, name));
+    Ok(record)
+}
+
+/// The time for which the trash keeps its items, and the current time.
+#[derive(Clone, Debug)]
+pub struct RemovalGrace {
+    now: ClusterTime,
+    skipped: Vec<Range<ClusterTime>>,
+    length: Duration,
+}
+
+impl RemovalGrace {
+    /// Reads the settings of the cluster. `now` is the current cluster time.
+    pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
+        let cluster = CLUSTER.get(view, ())?;
+        let (skipped, settings) = cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
+        Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
+    }
+
+    /// Returns the time since an item was removed, without the time that recoveries have skipped since.
+    pub fn age(&self, removed: ClusterTime) -> Duration {
+        let skipped = self.skipped.iter().filter(|skipped| removed <= skipped.start);
+        let skipped: Duration = skipped.map(|skipped| skipped.end.since(skipped.start)).sum();
+        self.now.since(removed).saturating_sub(skipped)
+    }
+
+    /// Returns for how much longer an item can be read. Zero if that is no longer possible.
+    pub fn left(&self, key: TrashKey) -> Duration {
+        let length = match key.retention {
+            Retention::Grace => self.length,
+            Retention::Brief => Duration::from_millis(DISPLACED_KEPT_MS),
+            Retention::Purged => Duration::from_millis(PURGE_DELAY_MS),
+        };
+        length.saturating_sub(self.age(key.at))
+    }
+
+    /// Returns true if an item can no longer be read.
+    pub fn is_over(&self, key: TrashKey) -> bool {
+        self.left(key).is_zero()
+    }
+}
+
+/// Returns true if an item can no longer be read at the time of the state. `now` is that time if the state does not have it yet.
+pub fn has_expired(view: &dyn StateReader, now: Option<ClusterTime>, key: TrashKey) -> Result<bool, StateError> {
+    Ok(RemovalGrace::read(view, now.map_or_else(|| query::time(view), Ok)?)?.is_over(key))
+}

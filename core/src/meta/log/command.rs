@@ -1,0 +1,244 @@
+//! All commands of the Raft log, in one table.
+//!
+//! A row says how often the command may take effect, and has its type, the type of its result, and the function that executes
+//! it. A `once` command can be written only with a request key, as a [`Once`]. A `repeatable` one has no further effect when it
+//! is repeated, or is written by the leader for its own purposes.
+//!
+//! The order of the rows is the format of the log and of kept results. Once released, rows can only be added at the end.
+
+use crate::id::{Incarnation, InodeId};
+use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
+use crate::meta::blob::allocation::{Allocation, PlaceGroup};
+use crate::meta::blob::report::RecordCopies;
+use crate::meta::blob::{allocation, report};
+use crate::meta::cluster::event::RecordEvents;
+use crate::meta::cluster::history::ConfirmPosition;
+use crate::meta::cluster::membership::{Initialise, RegisterNode};
+use crate::meta::cluster::request::RecordRequest;
+use crate::meta::cluster::{event, history, membership, request};
+use crate::meta::commit::checked::CheckedCommit;
+use crate::meta::commit::small_file::ReserveIds;
+use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
+use crate::meta::commit::{change, resume, small_file, upload};
+use crate::meta::inode::reservation;
+use crate::meta::record::ReservedIds;
+use crate::meta::replica::receipt::RecordReceipts;
+use crate::meta::replica::surplus::UncountCopies;
+use crate::meta::replica::{receipt, surplus};
+use crate::meta::state::Transaction;
+use crate::meta::table::MetadataError;
+use crate::meta::tree::{attribute, deleted, directory, link, removal, rename, replication};
+use crate::meta::upkeep::reclaim::ReclaimSpace;
+use crate::meta::upkeep::{reclaim, recovery};
+use crate::settings::ClusterSettings;
+use crate::token::TokenSecret;
+use crate::wire::membership::DroppedCopies;
+use crate::wire::metadata::{
+    ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, DiscardUnknown, FileInfo,
+    FoundUpload, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, Once, Purge, Purged, RemoveDirectory,
+    Replication, RequestKey, ReserveInodes, ResumeUpload, SetAttributes, SetNodeMode, SetReplication,
+};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::Range;
+
+/// A command with the request key that it needs, if any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    pub(super) request: Option<RequestKey>,
+    pub(super) command: Command,
+}
+
+/// A type of command that can be written to the Raft log.
+pub trait LogCommand: Into<Proposal> {
+    /// The type of the command's result.
+    type Outcome;
+
+    /// Extracts the result of this type of command, or returns `None` if `outcome` is the result of another type.
+    fn outcome(outcome: Outcome) -> Option<Self::Outcome>;
+}
+
+macro_rules! commands {
+    ($($times:ident $command:ident => $outcome:ty, $execute:path;)+) => {
+        /// A command in the Raft log.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[allow(missing_docs, reason = "each variant is documented at its type")]
+        pub enum Command { $($command($command)),+ }
+
+        /// The result of a command. The variant has the name of the command.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[allow(missing_docs, reason = "each variant is documented at its type")]
+        pub enum Outcome { $($command($outcome)),+ }
+
+        $(
+            impl From<commands!(@type $times $command)> for Proposal {
+                fn from(written: commands!(@type $times $command)) -> Proposal {
+                    let (request, command) = commands!(@parts $times written);
+                    Proposal { request, command: Command::$command(command) }
+                }
+            }
+
+            impl LogCommand for commands!(@type $times $command) {
+                type Outcome = $outcome;
+
+                fn outcome(outcome: Outcome) -> Option<$outcome> {
+                    match outcome {
+                        Outcome::$command(outcome) => Some(outcome),
+                        _ => None,
+                    }
+                }
+            }
+        )+
+
+        impl Command {
+            pub(super) fn run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
+                Ok(match self { $(Command::$command(command) => Outcome::$command($execute(tx, command)?)),+ })
+            }
+        }
+
+        impl Outcome {
+            pub(super) fn is_of(&self, command: &Command) -> bool {
+                matches!((self, command), $((Outcome::$command(_), Command::$command(_)))|+)
+            }
+        }
+    };
+    (@type once $command:ident) => { Once<$command> };
+    (@type repeatable $command:ident) => { $command };
+    (@parts once $written:ident) => { (Some($written.key), $written.request) };
+    (@parts repeatable $written:ident) => { (None, $written) };
+}
+
+commands! {
+    repeatable Initialise      => (),              membership::initialise;
+    repeatable Tick            => (),              tick;
+    repeatable RegisterNode    => Incarnation,     membership::register;
+    repeatable CreateUpload    => CreatedUpload,   upload::create;
+    repeatable PlaceGroup      => Allocation,      allocation::allocate;
+    once       CheckedCommit   => Committed,       change::execute;
+    once       DeleteFile      => FileInfo,        removal::delete;
+    repeatable RecordCopies    => (),              report::record_copies;
+    once       ChangeSettings  => ClusterSettings, membership::change_settings;
+    repeatable ResumeUpload    => FoundUpload,     resume::resume;
+    once       MoveName        => MovedName,       rename::move_name;
+    repeatable RecordReceipts  => (),              receipt::record;
+    once       MakeDirectory   => DirectoryInfo,   directory::make;
+    once       RemoveDirectory => (),              directory::remove;
+    once       MakeLink        => ListEntry,       link::make;
+    repeatable ReclaimSpace    => bool,            reclaim::reclaim;
+    repeatable UncountCopies   => DroppedCopies,   surplus::uncount;
+    once       DeleteFiles     => Vec<bool>,       removal::delete_listed;
+    repeatable ReserveIds      => ReservedIds,     small_file::reserve;
+    once       ReserveInodes   => Range<InodeId>,  reservation::reserve;
+    once       SetNodeMode     => (),              membership::set_mode;
+    once       SetReplication  => Replication,     replication::set;
+    repeatable ConfirmPosition => bool,            history::confirm;
+    repeatable DiscardUnknown  => bool,            recovery::discard_unknown;
+    once       RecordRequest   => (),              request::record;
+    repeatable RecordEvents    => (),              event::record;
+    once       SetAttributes   => ListEntry,       attribute::set;
+    once       Purge           => Purged,          deleted::purge;
+}
+
+/// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
+/// no others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tick;
+
+impl Command {
+    /// Removes what backups must not contain.
+    pub fn hide_secrets(&mut self) {
+        if let Command::Initialise(Initialise { secret, .. }) = self {
+            *secret = TokenSecret::HIDDEN;
+        }
+    }
+
+    /// Returns the maximum number of files, chunks or copies that the command changes. The time that it takes depends on
+    /// this number.
+    #[must_use]
+    pub fn changes_max(&self) -> usize {
+        let changes = match self {
+            Command::DeleteFiles(DeleteFiles { files, .. }) => files.len(),
+            Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
+            Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
+            Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
+            Command::ReclaimSpace(_) | Command::DiscardUnknown(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            _ => 1,
+        };
+        changes.max(1)
+    }
+}
+
+fn tick(_: &mut Transaction<'_>, _: &Tick) -> Result<(), MetadataError> {
+    Ok(())
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Command::Initialise(Initialise { cluster, .. }) => write!(f, "initialise cluster {cluster}"),
+            Command::Tick(Tick) => write!(f, "tick"),
+            Command::RegisterNode(RegisterNode { node, boot, .. }) => write!(f, "register node {node} (boot {boot})"),
+            Command::CreateUpload(CreateUpload { request, .. }) => {
+                write!(f, "open an upload for {:?} (nonce {})", request.target, request.nonce)
+            }
+            Command::PlaceGroup(PlaceGroup { request, .. }) => {
+                write!(f, "place group {} of blob {} (epoch {})", request.group, request.blob, request.epoch)
+            }
+            Command::ReserveIds(ReserveIds { random }) => write!(f, "reserve ids (request {random:016x})"),
+            Command::CheckedCommit(Commit { target, mode, size, .. }) => match target {
+                CommitTarget::Path(path, _) => write!(f, "commit {size} bytes to {:?} ({mode:?})", path.to_string()),
+                CommitTarget::Inode(inode) => write!(f, "commit {size} bytes to inode {inode} ({mode:?})"),
+                CommitTarget::Nameless(_) => write!(f, "commit {size} bytes without a name"),
+            },
+            Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
+            Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),
+            Command::DeleteFile(request) => write!(f, "delete {:?}", request.path.to_string()),
+            Command::DeleteFiles(DeleteFiles { files }) => write!(f, "delete {} files", files.len()),
+            Command::RecordCopies(RecordCopies { reporter, incarnation, reports }) => {
+                write!(f, "record {} late reports of node {reporter} (incarnation {incarnation})", reports.len())
+            }
+            Command::ChangeSettings(request) => {
+                write!(f, "change settings:")?;
+                request.changes.iter().try_for_each(|change| write!(f, " {}={}", change.key, change.value))
+            }
+            Command::SetNodeMode(SetNodeMode { node, mode, .. }) => {
+                write!(f, "set node {node} to {mode}")
+            }
+            Command::SetReplication(SetReplication { target, copies }) => {
+                write!(f, "set the copies of {target} to {copies:?}")
+            }
+            Command::SetAttributes(request) => {
+                write!(f, "set attributes of {}", request.target)
+            }
+            Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
+            Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
+            Command::RecordRequest(_) => write!(f, "record a request"),
+            Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
+            Command::ResumeUpload(request) => {
+                write!(f, "resume the upload for {:?} (nonce {})", request.target, request.nonce)
+            }
+            Command::MoveName(request) => {
+                let (from, to) = (request.from.to_string(), request.to.to_string());
+                write!(f, "move {from:?} to {to:?}")
+            }
+            Command::MakeDirectory(request) => {
+                write!(f, "make directory {:?}", request.path.to_string())
+            }
+            Command::RemoveDirectory(request) => {
+                write!(f, "remove directory {:?}", request.path.to_string())
+            }
+            Command::MakeLink(request) => {
+                write!(f, "link inode {} as {:?}", request.inode, request.path.to_string())
+            }
+            Command::ReclaimSpace(ReclaimSpace { deleted_before, expired_uploads, .. }) => {
+                write!(f, "reclaim space (deleted before {deleted_before}, {} expired uploads)", expired_uploads.len())
+            }
+            Command::UncountCopies(UncountCopies { node, incarnation, records, .. }) => {
+                write!(f, "drop up to {} surplus copies of node {node} (incarnation {incarnation})", records.len())
+            }
+            Command::RecordReceipts(RecordReceipts { reporter, incarnation, receipts }) => {
+                write!(f, "record {} receipts of node {reporter} (incarnation {incarnation})", receipts.len())
+            }
+        }
+    }
+}

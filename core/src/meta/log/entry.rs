@@ -1,0 +1,150 @@
+//! The entries of the Raft log: a command, with who has asked for it and when.
+
+use super::command::{Command, Outcome, Proposal};
+use crate::checksum::Digest;
+use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
+use crate::meta::blob::allocation::PlaceGroup;
+use crate::meta::cluster::{history, request};
+use crate::meta::commit::upload::CreateUpload;
+use crate::meta::record::{Caller, RequestRecord};
+use crate::meta::state::Transaction;
+use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
+use crate::position::LeadershipId;
+use crate::refusal::Refusal;
+use crate::time::{ClusterTime, FileTime, WallTime};
+use crate::wire;
+use crate::wire::metadata::RequestKey;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// One entry of the Raft log of the metadata cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Cluster time by the clock of the leader that created the entry. The time of the state is the highest of all
+    /// entries.
+    pub time: ClusterTime,
+    /// The leadership that created the entry.
+    pub leadership: LeadershipId,
+    /// Who has asked for the command.
+    pub caller: Caller,
+    /// Identifies the request and its retries; absent for a command that can be repeated without harm.
+    pub request: Option<RequestKey>,
+    /// The command that changes the state.
+    pub command: Command,
+}
+
+impl Entry {
+    /// Creates an entry.
+    pub fn new(time: ClusterTime, leadership: LeadershipId, caller: Caller, proposal: impl Into<Proposal>) -> Entry {
+        let Proposal { request, command } = proposal.into();
+        Entry { time, leadership, caller, request, command }
+    }
+
+    /// Replaces the time of the client by `now`, that of the leader, if it is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`] later.
+    /// A ctime never falls, so one wrong clock would otherwise spoil it for good.
+    pub fn limit_time(&mut self, now: WallTime) {
+        let latest = FileTime::from(WallTime(now.0.saturating_add(CLIENT_CLOCK_AHEAD_MAX_MS)));
+        if let Some(key) = self.request.as_mut().filter(|key| key.time > latest) {
+            key.time = now.into();
+        }
+    }
+
+    /// Checks that the entry is not too large for the log. The leader calls this before it proposes the entry.
+    ///
+    /// # Errors
+    /// [`Refusal::TooLarge`] if the entry encodes to more than [`COMMAND_BYTES_MAX`] bytes.
+    pub fn check_size(&self) -> Result<(), Refusal> {
+        if wire::encode(self).len() <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
+    }
+
+    /// Returns a digest of what was requested. A retry of a request has the same digest, even if the leader chooses
+    /// other storage nodes or random numbers for it.
+    #[must_use]
+    pub fn request_digest(&self) -> Digest {
+        let mut command = self.command.clone();
+        match &mut command {
+            Command::CreateUpload(CreateUpload { nodes, random, .. }) => {
+                nodes.clear();
+                *random = 0;
+            }
+            Command::PlaceGroup(PlaceGroup { nodes, .. }) => nodes.clear(),
+            _ => {}
+        }
+        Digest::of(&wire::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
+    }
+
+    /// Executes the command. With a request key, it is executed only once, and a retry returns the first result.
+    fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
+        if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) {
+            tx.cluster()?;
+        }
+        tx.request.user = self.caller.name().to_owned();
+        let outcome = match self.request {
+            Some(key) => {
+                (tx.request.time, tx.request.operation) = (key.time, key.operation);
+                request::once(tx, key, |tx| self.command.run(tx))?
+            }
+            None => self.command.run(tx)?,
+        };
+        // Another request has used the same id.
+        if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} for {} at {} ms", self.command, self.caller, self.time.0)?;
+        self.request.map_or(Ok(()), |key| write!(f, " (request {})", key.id))
+    }
+}
+
+/// The changes that a log entry makes to the metadata state, and the result of its command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppliedEntry {
+    /// The changes to the state.
+    pub changes: Changes,
+    /// The result of the command. A refused command only advances cluster time and removes expired request results.
+    pub outcome: Result<Outcome, Refusal>,
+}
+
+impl StateOverlay<'_> {
+    /// Adds the changes of a log entry, and returns the result of its command.
+    pub fn add(&mut self, applied: AppliedEntry) -> Result<Outcome, Refusal> {
+        self.extend(applied.changes);
+        applied.outcome
+    }
+}
+
+impl RequestRecord {
+    /// Returns the result of the request, or `None` if it is damaged.
+    #[must_use]
+    pub fn outcome(&self) -> Option<Outcome> {
+        wire::decode(&self.result).ok()
+    }
+}
+
+/// Computes how one log entry changes the state. If the command is refused, only cluster time advances and expired
+/// request results are removed. A state that is known to be an old copy refuses every command, and does not change.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, StateError> {
+    let mut tx = Transaction::open(view)?;
+    if tx.counters.history.outdated_by.is_some() {
+        return Ok(AppliedEntry { changes: Changes::new(), outcome: Err(Refusal::RecoveryNeeded) });
+    }
+    history::enter(&mut tx, entry.leadership);
+    tx.advance(entry.time);
+    request::expire(&mut tx)?;
+    let unchanged = tx.clone();
+    match entry.execute(&mut tx) {
+        Ok(outcome) => {
+            tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged)?);
+            Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })
+        }
+        Err(MetadataError::Refused(refusal)) => {
+            Ok(AppliedEntry { changes: unchanged.into_changes(), outcome: Err(refusal) })
+        }
+        Err(MetadataError::State(error)) => Err(error),
+    }
+}

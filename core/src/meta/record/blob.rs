@@ -1,0 +1,159 @@
+//! The records of blobs and uploads. A blob is the bytes of one upload. It never changes, and knows no names.
+
+use super::VersionId;
+use crate::id::{BlobId, BlobNumber, ChunkIndex, UploadNonce};
+use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
+use crate::meta::table::Record;
+use crate::name::FileName;
+use crate::quorum::Redundancy;
+use crate::time::{ClusterTime, FileTime};
+use crate::unit::ChunkSize;
+use serde::{Deserialize, Serialize};
+
+/// The record of a blob.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlobRecord {
+    /// The random part of the [`BlobId`].
+    pub random: u64,
+    /// The size of each chunk except the last one.
+    pub chunk_size: ChunkSize,
+    /// At least what each file asks for that uses the blob.
+    pub redundancy: Redundancy,
+    /// How far the blob is in its life.
+    pub state: BlobState,
+}
+
+/// The stages in the life of a blob.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlobState {
+    /// Its chunks are being uploaded.
+    Open(OpenBlob),
+    /// It is complete, and at least one version uses it.
+    Stored {
+        /// The size of the blob in bytes.
+        length: u64,
+        /// The version that it was committed to, until that is removed. Other users are in the table of uses.
+        first_user: Option<VersionId>,
+    },
+    /// A recovery of the metadata has closed the upload. Its chunks are kept, because it may have been committed after the
+    /// state was saved.
+    Abandoned,
+    /// Nothing uses it. It is in the list of freed blobs.
+    Freed,
+}
+
+/// A blob that is not committed yet. It counts its reported chunks, so that a commit need not read them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenBlob {
+    /// The random id of the upload. Only its owner knows this id.
+    pub nonce: UploadNonce,
+    /// When the upload last made progress, in cluster time.
+    pub progress: ClusterTime,
+    /// Number of chunk groups that have storage nodes. These are the first groups of the blob.
+    pub groups: u32,
+    /// Number of chunks that were reported as durable.
+    pub reported: u64,
+    /// The highest position of a reported chunk.
+    pub highest: Option<ChunkIndex>,
+    /// The reported chunk that is shorter than the chunk size, if there is one.
+    pub short: Option<ShortChunk>,
+    /// The value of [`Counters::losses`](super::Counters::losses) when the upload was opened. If it is still the same, no
+    /// reported copy was lost.
+    pub losses: u64,
+}
+
+/// Who uploads an open blob, and what for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadRecord {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The name of the client that has opened or resumed the upload.
+    pub user: String,
+    /// The whole name that the target had when the upload was opened.
+    pub name: FileName,
+    /// The size of the source in bytes, if it was known when the upload was opened.
+    pub size_hint: Option<u64>,
+    /// The modification time of the source file; absent if the upload cannot be resumed.
+    pub source_time: Option<FileTime>,
+}
+
+/// A blob that nothing uses any more, in the list of freed blobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FreedBlob {
+    /// The id of the blob.
+    pub blob: BlobId,
+    /// Number of chunk groups that are still recorded. Storage nodes delete the chunks after that.
+    pub groups: u32,
+    /// Number of uploaded bytes.
+    pub bytes: u64,
+}
+
+/// The last chunk of a blob, if it is shorter than the chunk size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShortChunk {
+    /// The position of the chunk in its blob, from zero.
+    pub index: ChunkIndex,
+    /// The length of the chunk in bytes.
+    pub length: u32,
+}
+
+impl OpenBlob {
+    /// Returns the length of a reported chunk in bytes.
+    pub fn chunk_length(&self, index: ChunkIndex, chunk_size: ChunkSize) -> u32 {
+        self.short.filter(|short| short.index == index).map_or(chunk_size.bytes(), |short| short.length)
+    }
+
+    /// Returns the maximum number of groups that can have storage nodes: all groups up to the last reported chunk, and
+    /// [`GROUPS_AHEAD_MAX`] more. This limits how many unused groups a commit has to delete.
+    pub fn groups_max(&self) -> u32 {
+        let reached = self.highest.map_or(0, |highest| highest.group().0 + 1);
+        reached.saturating_add(GROUPS_AHEAD_MAX)
+    }
+}
+
+/// Returns the number of groups that `chunks` chunks form.
+pub fn group_count(chunks: u64) -> u64 {
+    chunks.div_ceil(u64::from(CHUNKS_PER_GROUP))
+}
+
+impl BlobRecord {
+    /// Returns the id of this blob, whose number is `number`.
+    pub fn id(&self, number: BlobNumber) -> BlobId {
+        BlobId { number, random: self.random }
+    }
+
+    /// Returns the number of copies that each chunk should have.
+    pub fn copies(&self) -> u8 {
+        self.redundancy.copies()
+    }
+
+    /// Returns the size of the blob in bytes, if it is stored.
+    pub fn length(&self) -> Option<u64> {
+        if let BlobState::Stored { length, .. } = self.state { Some(length) } else { None }
+    }
+
+    /// Returns the number of groups of a stored blob, and otherwise zero.
+    pub fn groups(&self) -> u32 {
+        u32::try_from(group_count(self.chunk_size.chunk_count(self.length().unwrap_or(0)))).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the length of a reported chunk in bytes. For an upload that was given up, returns the chunk size.
+    pub fn chunk_length(&self, index: ChunkIndex) -> u32 {
+        match &self.state {
+            BlobState::Open(open) => open.chunk_length(index, self.chunk_size),
+            BlobState::Stored { length, .. } => self.chunk_size.chunk_length(*length, u64::from(index.0)),
+            BlobState::Abandoned | BlobState::Freed => self.chunk_size.bytes(),
+        }
+    }
+}
+
+impl Record for BlobRecord {
+    const VERSION: u8 = 1;
+
+    fn is_sound(&self) -> bool {
+        match &self.state {
+            BlobState::Open(open) => open.groups <= open.groups_max(),
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The records of the cluster itself: its settings, storage nodes, callers and requests.
+
+use crate::checksum::Digest;
+use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::location::Location;
+use crate::settings::ClusterSettings;
+use crate::time::ClusterTime;
+use crate::wire::membership::CopyReason;
+use crate::wire::metadata::NodeMode;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::Range;
+
+/// The identity and the settings of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterRecord {
+    /// The random id of the cluster, and the history of its metadata.
+    pub cluster: ClusterIdentity,
+    /// The numbers that may belong to blobs of an earlier history of the metadata, unless they have a record:
+    /// those that recoveries have skipped, and those that were then reserved for small files. Oldest first.
+    pub skipped: Vec<Range<BlobNumber>>,
+    /// The cluster time that recoveries of the metadata have skipped, oldest first.
+    pub skipped_time: Vec<Range<ClusterTime>>,
+    /// The settings of the cluster.
+    pub settings: ClusterSettings,
+}
+
+/// The record of a storage node that has registered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// The id of the storage node.
+    pub node: NodeId,
+    /// The number of the node's latest process start.
+    pub incarnation: Incarnation,
+    /// The id of the node's current data directory.
+    pub store: StoreId,
+    /// The random id of the node's latest process start.
+    pub boot: BootId,
+    /// The address at which others reach the node.
+    pub address: SocketAddr,
+    /// How often the node has registered with another data directory. Copies of an older generation do not count.
+    pub generation: u32,
+    /// How often the node was permitted to delete surplus copies. Receipts of copies to this node that were ordered before
+    /// no longer count.
+    pub drops: u32,
+    /// What an operator has decided about the node. A removed node keeps its record, so that its generation never repeats.
+    pub mode: NodeMode,
+    /// Where the node is.
+    pub location: Location,
+}
+
+/// The result of a request, which is kept for retries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestRecord {
+    /// When the request was executed, in cluster time.
+    pub at: ClusterTime,
+    /// The encoded result of the request. See [`RequestRecord::outcome`].
+    pub result: Vec<u8>,
+}
+
+/// A recorded change of a chunk's copies, caused by a repair order or by the discovery of damage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiptRecord {
+    /// When the change was recorded, in cluster time.
+    pub at: ClusterTime,
+    /// The id of the chunk.
+    pub chunk: ChunkId,
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    pub epoch: Epoch,
+    /// The storage node that read its copy of the chunk and reported the result.
+    pub source: NodeId,
+    /// How the copies of the chunk have changed.
+    pub change: CopyChange,
+}
+
+/// A change of the recorded copies of a chunk. Once released, variants can only be added at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyChange {
+    /// Repair has made a new copy.
+    Made {
+        /// The storage node that has the new copy.
+        target: NodeId,
+        /// The node whose lost copy was replaced by the new one, if any.
+        replaced: Option<NodeId>,
+        /// Why the copy was made.
+        reason: CopyReason,
+        /// The checksum of the new copy, which was read back from disk.
+        read_back: Digest,
+    },
+    /// The node no longer has its copy of the chunk. The copy does not count any more.
+    Missing,
+    /// The data of the node's copy is damaged. The copy does not count any more.
+    Damaged,
+}
+
+/// On whose behalf the leader writes a log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Caller {
+    /// The cluster itself: the leader, or a storage node that reports to it.
+    Cluster,
+    /// The client with this name in its certificate.
+    Client(String),
+    /// The administrator with this name in its certificate.
+    Admin(String),
+}
+
+impl Caller {
+    /// Returns the name of the caller, for tokens and events.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Caller::Cluster => "the cluster",
+            Caller::Client(name) | Caller::Admin(name) => name,
+        }
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}

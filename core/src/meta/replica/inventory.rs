@@ -1,0 +1,188 @@
+//! Compares the chunks on a storage node's disk with the recorded copies.
+//!
+//! - Storage nodes delete freed blobs when it is listed ([`freed_blobs`](crate::meta::freed_blobs)). Other chunks are left over: on disks that
+//!   return after a long time, from placements that were replaced, and from writes that arrived too late. A chunk can be
+//!   deleted if no file uses it and no later log entry can change that. This holds however old the answer is.
+//! - A chunk with enough other copies is surplus ([`super::surplus`]).
+//! - An intact copy that does not count can be counted again.
+//! - A recorded copy that is not on the disk must be replaced.
+//!
+//! Chunks with ids that this history of the metadata never gave out are kept. They belong to another history, which an
+//! operator may still want to recover, until the operator gives them up.
+
+use super::surplus::is_surplus;
+use crate::id::{BlobNumber, ChunkId, GroupIndex, NodeId};
+use crate::limit::{INVENTORY_PAGE_MAX, REPAIR_PAGE_MAX};
+use crate::meta::blob::generation::StoreGenerations;
+use crate::meta::blob::group_index::groups_in_store;
+use crate::meta::cluster::query;
+use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupRecord};
+use crate::meta::state::{BLOBS, CLUSTER, GROUPS};
+use crate::meta::table::{StateError, StateReader};
+use crate::repair::GroupId;
+use crate::wire::membership::{CheckInventory, CheckedInventory, InventoryRecord};
+use std::collections::BTreeSet;
+
+/// What a storage node should do with a chunk on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    /// A file uses the chunk, or may still do so.
+    Keep,
+    /// Read the chunk back and report it, so that it counts.
+    ReadBack,
+    /// There are enough other copies.
+    Surplus,
+    /// A small file may still be stored with the chunk. A later inventory decides.
+    Undecided,
+    /// No file can ever use the chunk.
+    Garbage,
+    /// The chunk may belong to a file of another history of the metadata.
+    Unknown,
+}
+
+/// Compares chunks on the disk of a storage node with the recorded copies. The chunks must have been stored before `view`
+/// was read, which must have all committed log entries. `alive` contains the storage nodes that are alive; if it is empty,
+/// no surplus copies are found.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn check_inventory(
+    view: &dyn StateReader,
+    owner: NodeId,
+    alive: &BTreeSet<NodeId>,
+    request: &CheckInventory,
+) -> Result<CheckedInventory, StateError> {
+    let cluster = CLUSTER.get(view, ())?;
+    let (counters, generations) = (query::counters(view)?, StoreGenerations::default());
+    let mut search = Search { view, owner, alive, cluster, counters, generations, blob: None, group: None };
+    let drops = query::node(view, owner)?.map_or(0, |node| node.drops);
+    let (missing, is_partial) = (search.missing(request)?, alive.is_empty());
+    let mut checked = CheckedInventory { missing, drops, is_partial, ..CheckedInventory::default() };
+    for (place, record) in (0..).zip(&request.records) {
+        match search.judge(record)? {
+            Verdict::Keep => {}
+            Verdict::Undecided => checked.is_partial = true,
+            Verdict::ReadBack => checked.unverified.push(place),
+            Verdict::Surplus => checked.surplus.push(place),
+            Verdict::Garbage => checked.garbage.push(place),
+            Verdict::Unknown => checked.unknown.push(place),
+        }
+    }
+    Ok(checked)
+}
+
+/// Looks up chunks one after the other. Consecutive chunks of a blob need one lookup.
+struct Search<'v> {
+    view: &'v dyn StateReader,
+    owner: NodeId,
+    alive: &'v BTreeSet<NodeId>,
+    cluster: Option<ClusterRecord>,
+    counters: Counters,
+    generations: StoreGenerations,
+    blob: Option<(BlobNumber, Option<BlobRecord>)>,
+    group: Option<((BlobNumber, GroupIndex), Option<GroupRecord>)>,
+}
+
+impl Search<'_> {
+    fn judge(&mut self, stored: &InventoryRecord) -> Result<Verdict, StateError> {
+        let (blob, index, epoch) = (stored.chunk.blob, stored.chunk.index, stored.epoch);
+        if blob.number >= self.counters.next_blob {
+            return Ok(Verdict::Unknown);
+        }
+        if self.blob.as_ref().is_none_or(|(number, _)| *number != blob.number) {
+            self.blob = Some((blob.number, BLOBS.get(self.view, blob.number)?));
+        }
+        let Some((_, Some(record))) = &self.blob else {
+            let is_skipped = |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&blob.number));
+            return Ok(match () {
+                () if self.cluster.as_ref().is_none_or(is_skipped) => Verdict::Unknown,
+                () if self.counters.is_reserved(blob.number) => Verdict::Undecided,
+                () => Verdict::Garbage,
+            });
+        };
+        if record.random != blob.random {
+            let is_discarded = blob.number < self.counters.history.discarded_before;
+            return Ok(if is_discarded { Verdict::Garbage } else { Verdict::Unknown });
+        }
+        let is_open = match record.state {
+            BlobState::Open(_) => true,
+            // Abandoned uploads may have been committed after the backup.
+            BlobState::Abandoned => return Ok(Verdict::Unknown),
+            // Freed blobs are deleted through its list.
+            BlobState::Freed => return Ok(Verdict::Keep),
+            _ => false,
+        };
+        let place = (blob.number, index.group());
+        if self.group.as_ref().is_none_or(|(group, _)| *group != place) {
+            self.group = Some((place, GROUPS.get(self.view, place)?));
+        }
+        let Some((_, Some(group))) = &self.group else {
+            return Ok(if is_open { Verdict::Keep } else { Verdict::Garbage });
+        };
+        let slot = index.slot();
+        let written = group.placement_of(slot).map(|placement| placement.epoch);
+        if written != Some(epoch) {
+            // Only chunks of the current epoch can still be recorded.
+            let can_come = is_open && epoch >= group.current().epoch;
+            return Ok(if can_come { Verdict::Keep } else { Verdict::Garbage });
+        }
+        if record.length().is_none() {
+            return Ok(Verdict::Keep);
+        }
+        let own = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
+        let own = own.map(|holder| self.generations.verified(self.view, holder)).transpose()?.flatten();
+        let chunk = (group, slot, record.copies());
+        Ok(match own {
+            // The balancer chooses among the counted copies, because it knows the failure domains.
+            Some(_) if self.alive.contains(&self.owner) => Verdict::Keep,
+            _ if is_surplus(self.view, &mut self.generations, chunk, self.owner, self.alive)? => Verdict::Surplus,
+            None => Verdict::ReadBack,
+            Some(_) => Verdict::Keep,
+        })
+    }
+
+    /// Returns the recorded copies of the storage node in the range of the request that are not in its list.
+    fn missing(&mut self, request: &CheckInventory) -> Result<Vec<InventoryRecord>, StateError> {
+        let mut missing = Vec::new();
+        let Some(owner) = query::node(self.view, self.owner)? else { return Ok(missing) };
+        let place = |record: &InventoryRecord| (record.chunk.blob.number, record.chunk.index.group());
+        let last = request.records.last().filter(|_| !request.is_last);
+        let mut after: Option<GroupId> = request.after.as_ref().map(place);
+        // The list can begin in the middle of a group.
+        let mut page: Vec<GroupId> = after.into_iter().collect();
+        loop {
+            for group in &page {
+                if last.is_some_and(|last| *group > place(last)) || missing.len() >= INVENTORY_PAGE_MAX {
+                    return Ok(missing);
+                }
+                let in_range = |record: &InventoryRecord| {
+                    request.after.is_none_or(|after| *record > after) && last.is_none_or(|last| record <= last)
+                };
+                let recorded = self.recorded(*group)?.into_iter().filter(in_range);
+                missing.extend(recorded.filter(|record| request.records.binary_search(record).is_err()));
+            }
+            page = groups_in_store(self.view, (owner.node, owner.generation), after, REPAIR_PAGE_MAX)?;
+            if page.is_empty() {
+                return Ok(missing);
+            }
+            after = page.last().copied();
+        }
+    }
+
+    /// Returns the copies in a group that are recorded for the storage node in its current data directory.
+    fn recorded(&mut self, (number, index): GroupId) -> Result<Vec<InventoryRecord>, StateError> {
+        let Some(group) = GROUPS.get(self.view, (number, index))? else { return Ok(Vec::new()) };
+        let Some(record) = BLOBS.get(self.view, number)? else { return Ok(Vec::new()) };
+        let Some(holder) = group.holders().iter().find(|holder| holder.node == self.owner) else {
+            return Ok(Vec::new());
+        };
+        if !self.generations.counts(self.view, holder)? {
+            return Ok(Vec::new());
+        }
+        let copy = |slot| {
+            let chunk = ChunkId { blob: record.id(number), index: index.chunk(slot) };
+            Some(InventoryRecord { chunk, epoch: group.placement_of(slot)?.epoch })
+        };
+        Ok(holder.held.slots().filter_map(copy).collect())
+    }
+}

@@ -1,0 +1,149 @@
+//! All tables of the metadata state, and the versions of their records.
+//!
+//! A row of the list has the number of a table, its name, its type, and the variant of [`StateRecord`] for its rows. The
+//! number of a released table never changes. The Raft engine uses the keys from [`ENGINE_TABLES`] on.
+
+use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, UploadNonce};
+use crate::meta::record::{
+    BlobRecord, ClusterRecord, Counters, EntryTarget, ExtentRecord, FreedBlob, GroupRecord, InodeRecord,
+    InodeReservation, NodeRecord, OldVersion, ReceiptRecord, RequestRecord, TrashKey, TrashRecord, UploadRecord,
+};
+use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
+use crate::position::{LeadershipId, LogPosition};
+use crate::repair::{GroupId, RecordedNeed};
+use crate::time::ClusterTime;
+use crate::token::TokenSecret;
+use crate::wire::metadata::Event;
+use std::cmp::Reverse;
+
+/// The first byte of all keys of the state is lower than this.
+pub const ENGINE_TABLES: u8 = 0xF0;
+
+macro_rules! tables {
+    ($($(#[$doc:meta])+ $number:literal $name:ident: $kind:ident<$($part:ty),+> => $variant:ident;)+) => {
+        $(
+            $(#[$doc])+
+            pub const $name: $kind<$($part),+> = tables!(@new $kind Table::new($number, stringify!($name)));
+            const _: () = assert!($name.number() < ENGINE_TABLES);
+        )+
+
+        /// The key and the record of one row of the metadata state.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum StateRecord {
+            $($(#[$doc])+ $variant(tables!(@key $($part),+), tables!(@value $($part),+)),)+
+        }
+
+        /// Decodes one row without reading others, so that a tool does not depend on the code that it checks. Returns `None`
+        /// for a key of the Raft engine.
+        ///
+        /// # Errors
+        /// The row is damaged, or belongs to no table.
+        #[deny(unreachable_patterns, reason = "two tables have the same number")]
+        pub fn record(key: &[u8], value: &[u8]) -> Result<Option<StateRecord>, DamagedRecord> {
+            match key.first() {
+                $(Some($number) => $name.decode(key, value).map(|(key, value)| Some(StateRecord::$variant(key, value))),)+
+                Some(ENGINE_TABLES..) => Ok(None),
+                _ => Err(DamagedRecord { table: "unknown", key: key.to_vec() }),
+            }
+        }
+    };
+    (@new Table $table:expr) => { $table };
+    (@new Queue $table:expr) => { Queue::new($table, QUEUE_BOUNDS) };
+    (@key $value:ty) => { u64 };
+    (@key $key:ty, $value:ty) => { $key };
+    (@value $value:ty) => { $value };
+    (@value $key:ty, $value:ty) => { $value };
+}
+
+tables! {
+    /// The id and the settings of the cluster.
+    0x01 CLUSTER: Table<(), ClusterRecord> => Cluster;
+    /// Cluster time, the next ids, and totals.
+    0x02 COUNTERS: Table<(), Counters> => Counters;
+    /// The secret from which the keys of storage nodes are derived. Backups do not contain it.
+    0x03 TOKEN_SECRET: Table<(), TokenSecret> => TokenSecret;
+    /// Where each queue begins and ends, by the number of its table.
+    0x04 QUEUE_BOUNDS: Table<u32, QueueBounds> => QueueBounds;
+    /// The storage nodes that have ever registered.
+    0x05 NODES: Table<NodeId, NodeRecord> => Node;
+    /// The last position of each earlier leadership.
+    0x06 LEADERSHIPS: Table<LeadershipId, LogPosition> => Leadership;
+    /// The results of recent requests, for their retries.
+    0x07 REQUESTS: Table<RequestId, RequestRecord> => Request;
+    /// These requests, oldest first.
+    0x08 REQUEST_ORDER: Queue<RequestId> => RequestOrder;
+    /// The latest decisions of the leader and of operators.
+    0x09 EVENTS: Queue<Event> => Event;
+
+    /// The names in each directory. That of a directory ends with a slash, so that a depth-first walk finds files in the
+    /// bytewise order of their whole names: `a!`, then `a/b`, then `a0`.
+    0x10 ENTRIES: Table<(InodeId, String), EntryTarget> => Entry;
+    /// The files and directories.
+    0x11 INODES: Table<InodeId, InodeRecord> => Inode;
+    /// The second and further names of a file: its id, a directory, and the name in that directory.
+    0x12 LINKS: Table<(InodeId, InodeId, String), ()> => Link;
+    /// The ids that clients can give to new files, by the first id of each range.
+    0x13 INODE_RESERVATIONS: Table<InodeId, InodeReservation> => InodeReservation;
+    /// The extents of a version, by the commit that created it, in the order in which they were added.
+    0x14 EXTENTS: Table<(CommitNumber, u32), ExtentRecord> => Extent;
+    /// The versions that files no longer have, by the commit that created them.
+    0x15 OLD_VERSIONS: Table<(InodeId, CommitNumber), OldVersion> => OldVersion;
+    /// These versions by their last revision, so that one lookup finds the version of a revision.
+    0x16 OLD_REVISIONS: Table<(InodeId, CommitNumber, Reverse<CommitNumber>), ()> => OldRevision;
+    /// Removed names and old versions, in the order in which they expire.
+    0x17 TRASH: Table<TrashKey, TrashRecord> => Trash;
+    /// The items of the trash that users can restore, by name and number, the latest first. The value is the time of the removal.
+    0x18 REMOVED: Table<(String, Reverse<u64>), ClusterTime> => Removed;
+
+    /// The bytes of each upload.
+    0x20 BLOBS: Table<BlobNumber, BlobRecord> => Blob;
+    /// The versions that use a blob, except its first user. The newest file is first, because it most likely has a name.
+    0x21 USES: Table<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()> => Use;
+    /// The open uploads, by their random ids.
+    0x22 UPLOADS: Table<UploadNonce, UploadRecord> => Upload;
+    /// The blobs of the open uploads of each name, newest first.
+    0x23 OPEN_UPLOADS: Table<String, Vec<BlobNumber>> => OpenUploads;
+    /// The blobs of the uploads that a recovery has closed.
+    0x24 ABANDONED: Table<BlobNumber, FreedBlob> => Abandoned;
+
+    /// The storage nodes, checksums and copies of up to 16 chunks.
+    0x30 GROUPS: Table<GroupId, GroupRecord> => Group;
+    /// The groups of which a storage node has copies, in its data directory of this generation.
+    0x31 PLACED_ON: Table<(NodeId, u32, GroupId), ()> => PlacedOn;
+    /// The groups whose own records show that they need repair.
+    0x32 REPAIR_NEEDS: Table<(RecordedNeed, GroupId), ()> => RepairNeed;
+    /// The latest results of repair orders.
+    0x33 RECEIPTS: Queue<ReceiptRecord> => Receipt;
+    /// Blobs that nothing uses any more, until all storage nodes have deleted them.
+    0x34 FREED: Queue<FreedBlob> => Freed;
+}
+
+macro_rules! versions {
+    ($($record:ty: $version:literal;)+) => {$(
+        impl Record for $record {
+            const VERSION: u8 = $version;
+        }
+    )+};
+}
+
+// Records that check their fields, or read older versions, have their version next to that code.
+versions! {
+    ClusterRecord: 1;
+    ClusterTime: 1;
+    Counters: 1;
+    EntryTarget: 1;
+    Event: 1;
+    InodeRecord: 1;
+    InodeReservation: 1;
+    FreedBlob: 1;
+    LogPosition: 1;
+    NodeRecord: 1;
+    OldVersion: 1;
+    ReceiptRecord: 1;
+    RequestId: 1;
+    RequestRecord: 1;
+    TokenSecret: 1;
+    TrashRecord: 1;
+    UploadRecord: 1;
+    Vec<BlobNumber>: 1;
+}

@@ -1,0 +1,110 @@
+//! The changes that one log entry makes while it is applied.
+
+use super::{CLUSTER, COUNTERS, NODES};
+use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId};
+use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
+use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
+use crate::refusal::Refusal;
+use crate::time::{ClusterTime, FileTime};
+
+/// A transaction on the metadata state: the state with uncommitted changes, and the counters.
+#[derive(Clone)]
+pub struct Transaction<'v> {
+    /// The state with all changes except those of the counters.
+    pub state: StateOverlay<'v>,
+    /// The counters with the changes of this transaction.
+    pub counters: Counters,
+    /// Who has asked for the changes, and when.
+    pub request: RequestOrigin,
+    /// The counters before the transaction.
+    stored: Counters,
+}
+
+/// Where the changes of a transaction come from. Only a request with a key has a time and an operation.
+#[derive(Clone, Debug, Default)]
+pub struct RequestOrigin {
+    /// The name of the caller.
+    pub user: String,
+    /// The time by the clock of the caller.
+    pub time: FileTime,
+    /// What the trash records for removals.
+    pub operation: OperationId,
+}
+
+impl<'v> Transaction<'v> {
+    /// Starts a transaction on the metadata state.
+    pub fn open(view: &'v dyn StateReader) -> Result<Transaction<'v>, StateError> {
+        let stored: Counters = COUNTERS.get(view, ())?.unwrap_or_default();
+        Ok(Transaction {
+            state: StateOverlay::new(view),
+            counters: stored.clone(),
+            request: RequestOrigin::default(),
+            stored,
+        })
+    }
+
+    /// Advances cluster time to `time`. Cluster time never goes back.
+    pub fn advance(&mut self, time: ClusterTime) {
+        self.counters.time = self.counters.time.max(time);
+    }
+
+    /// Returns the record with this key, if there is one.
+    pub fn get<K: Key, V: Record>(&self, table: Table<K, V>, key: K) -> Result<Option<V>, MetadataError> {
+        Ok(table.get(&self.state, key)?)
+    }
+
+    pub fn put<K: Key, V: Record>(&mut self, table: Table<K, V>, key: K, record: &V) {
+        table.put(&mut self.state, key, record);
+    }
+
+    pub fn delete<K: Key, V: Record>(&mut self, table: Table<K, V>, key: K) {
+        table.delete(&mut self.state, key);
+    }
+
+    /// Returns the id and the settings of the cluster. Fails if the cluster is not initialised.
+    pub fn cluster(&self) -> Result<ClusterRecord, MetadataError> {
+        self.get(CLUSTER, ())?.ok_or(Refusal::Unavailable.into())
+    }
+
+    /// Returns the record of a storage node, or `None` if the node has never registered.
+    pub fn node(&self, node: NodeId) -> Result<Option<NodeRecord>, MetadataError> {
+        self.get(NODES, node)
+    }
+
+    /// Returns the record of the node that sends a report. Fails if a newer process of this node has registered.
+    pub fn reporter(&self, node: NodeId, incarnation: Incarnation) -> Result<NodeRecord, MetadataError> {
+        let latest = self.node(node)?.filter(|known| known.incarnation == incarnation);
+        latest.ok_or(Refusal::StaleIncarnation.into())
+    }
+
+    /// Returns an unused number for a new blob.
+    pub fn draw_blob(&mut self) -> BlobNumber {
+        self.counters.next_blob.0 += 1;
+        BlobNumber(self.counters.next_blob.0 - 1)
+    }
+
+    /// Returns an unused id for a new file or directory.
+    pub fn draw_inode(&mut self) -> InodeId {
+        self.counters.next_inode.0 += 1;
+        InodeId(self.counters.next_inode.0 - 1)
+    }
+
+    /// Returns an unused number for a change of bytes, or for a new version.
+    pub fn draw_commit(&mut self) -> CommitNumber {
+        self.counters.next_commit.0 += 1;
+        CommitNumber(self.counters.next_commit.0 - 1)
+    }
+
+    /// Returns true if this transaction has made other changes than `earlier`, a clone of it.
+    pub fn differs_from(&self, earlier: &Transaction<'_>) -> Result<bool, StateError> {
+        Ok(self.counters != earlier.counters || self.state.differs_from(&earlier.state)?)
+    }
+
+    /// Returns all changes of the transaction, in key order.
+    pub fn into_changes(mut self) -> Changes {
+        if self.counters != self.stored {
+            COUNTERS.put(&mut self.state, (), &self.counters);
+        }
+        self.state.into_changes()
+    }
+}

@@ -1,0 +1,123 @@
+//! Access to the metadata state, which is an ordered map of byte strings, and changes of the state.
+//!
+//! The map is a key-value store in production and a `BTreeMap` in tests.
+
+use super::StateError;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// A key and its value.
+pub type Pair = (Vec<u8>, Vec<u8>);
+
+/// Pairs of a key and its value, ordered by key.
+pub type Pairs = Vec<Pair>;
+
+/// The new value of each changed key, in key order. The value is `None` if the key was deleted.
+pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Reads the metadata state, which is an ordered map of byte strings.
+pub trait StateReader {
+    /// Returns the value of a key, or `None` if the key does not exist.
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
+
+    /// Returns the first `limit` pairs from `start` to `end` in key order. Returns no pairs if `start` is after `end`.
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError>;
+}
+
+/// The metadata state with changes that are not written yet. The next log entries of the same batch read these changes.
+#[derive(Clone)]
+pub struct StateOverlay<'v> {
+    base: &'v dyn StateReader,
+    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+}
+
+impl<'v> StateOverlay<'v> {
+    /// Creates an overlay over `base` that has no changes yet.
+    #[must_use]
+    pub fn new(base: &'v dyn StateReader) -> StateOverlay<'v> {
+        StateOverlay { base, changes: BTreeMap::new() }
+    }
+
+    /// Adds changes that were made to this state.
+    pub fn extend(&mut self, changes: Changes) {
+        self.changes.extend(changes);
+    }
+
+    /// Returns all changes in key order, to be written as one batch.
+    #[must_use]
+    pub fn into_changes(self) -> Changes {
+        self.changes.into_iter().collect()
+    }
+
+    /// Returns true if a key from `start` to before `end` was changed.
+    pub(in crate::meta) fn changes_within(&self, start: &[u8], end: &[u8]) -> bool {
+        self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
+    }
+
+    /// Returns true if a key that this overlay has written has another value in `earlier`.
+    pub(in crate::meta) fn differs_from(&self, earlier: &StateOverlay<'_>) -> Result<bool, StateError> {
+        for (key, value) in &self.changes {
+            if earlier.get(key)? != *value {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Sets the value of a key.
+    pub(in crate::meta) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.changes.insert(key, Some(value));
+    }
+
+    /// Deletes a key.
+    pub(in crate::meta) fn delete(&mut self, key: Vec<u8>) {
+        self.changes.insert(key, None);
+    }
+}
+
+impl StateReader for StateOverlay<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        match self.changes.get(key) {
+            Some(changed) => Ok(changed.clone()),
+            None => self.base.get(key),
+        }
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+        let mut found = Pairs::new();
+        let mut start = start.map(<[u8]>::to_vec);
+        while found.len() < limit && !is_empty(as_slice(&start), end) {
+            let page = self.base.scan(as_slice(&start), end, limit)?;
+            // A full page covers the keys up to its last one. A short page covers all keys up to `end`.
+            let last = page.last().filter(|_| page.len() >= limit).map(|(last, _)| last.clone());
+            let covered = last.as_deref().map_or(end, Bound::Included);
+            let mut merged: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
+            for (key, changed) in self.changes.range::<[u8], _>((as_slice(&start), covered)) {
+                match changed {
+                    Some(value) => merged.insert(key.clone(), value.clone()),
+                    None => merged.remove(key),
+                };
+            }
+            found.extend(merged);
+            match last {
+                Some(last) => start = Bound::Excluded(last),
+                None => break,
+            }
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
+}
+
+fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
+    bound.as_ref().map(Vec::as_slice)
+}
+
+/// Returns true if no key can be between the two bounds.
+pub(in crate::meta) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+    match (start, end) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+        (Bound::Included(start), Bound::Included(end)) => start > end,
+        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
+    }
+}

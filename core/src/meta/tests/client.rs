@@ -1,0 +1,288 @@
+//! What clients do: they build commits, upload their bytes, and query files.
+
+use super::super::blob::uses::BlobUsers;
+use super::*;
+use std::ops::Range;
+
+/// For each byte of a file, its blob and its offset there; absent in a hole.
+pub type Origins = Vec<Option<(BlobNumber, u64)>>;
+
+/// Returns a commit that gives a name to a new file of `size` uploaded bytes.
+pub fn whole(text: &str, expect: Expect, size: u64) -> CheckedCommit {
+    whole_at(path(text), expect, size)
+}
+
+/// Like [`whole`] for any path.
+pub fn whole_at(path: FilePath, expect: Expect, size: u64) -> CheckedCommit {
+    Commit::whole(CommitTarget::Path(path, new_inode()), expect, size)
+}
+
+/// Returns a commit that creates a file without a name.
+pub fn nameless(size: u64) -> CheckedCommit {
+    Commit::whole(CommitTarget::Nameless(new_inode()), Expect::Any, size)
+}
+
+pub fn new_inode() -> NewInode {
+    FileAttributes::from(START).into()
+}
+
+pub fn append(text: &str, size: u64) -> CheckedCommit {
+    Commit { mode: CommitMode::Append, ..whole(text, Expect::Any, size) }
+}
+
+/// Returns a commit that replaces all bytes of a revision, as after `O_TRUNC`.
+pub fn rewrite(file: &FileInfo, size: u64) -> CheckedCommit {
+    Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), size)
+}
+
+/// Returns a commit that overwrites a range of a revision in place.
+pub fn write(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
+    let size = file.size.max(range.end);
+    Commit { mode: CommitMode::InPlace, ranges: ranges(range), ..rewrite(file, size) }
+}
+
+/// Returns a commit that merges a range of a revision into one extent.
+pub fn merge_of(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
+    let (base, ranges) = (Some(file.revision()), ranges(range));
+    Commit { mode: CommitMode::Merge, base, ranges, expect: Expect::Any, ..rewrite(file, file.size) }
+}
+
+pub fn copy_of(file: &FileInfo, to: &str, expect: Expect) -> CheckedCommit {
+    Commit::copy(file, path(to), expect)
+}
+
+pub fn move_of(from: &str, to: &str) -> MoveName {
+    MoveName { from: path(from), to: path(to), replaces: false, expected: None }
+}
+
+fn ranges(range: Range<u64>) -> Vec<EditedRange> {
+    (!range.is_empty()).then(|| EditedRange { span: range.into(), is_hole: false }).into_iter().collect()
+}
+
+/// Returns the number of bytes that the upload of a commit must have.
+pub fn uploaded_bytes(ranges: &[EditedRange]) -> u64 {
+    ranges.iter().filter(|range| !range.is_hole).map(|range| range.span.length).sum()
+}
+
+impl Machine {
+    /// Opens an upload, and remembers what [`Machine::commit`] needs.
+    pub fn create(&mut self, request: CreateBlob, nodes: &[u64]) -> Result<CreatedUpload, Refusal> {
+        let target = request.target.clone();
+        let created = self.apply(CreateUpload { request, nodes: ids(nodes), random: RANDOM })?;
+        self.remember(created.blob, target);
+        Ok(created)
+    }
+
+    /// Like [`Machine::create`] for an upload that is resumed.
+    pub fn resume(&mut self, request: ResumeUpload) -> Result<FoundUpload, Refusal> {
+        let found = self.apply(request.clone())?;
+        if let FoundUpload::Resumed(resumed) = &found {
+            self.remember(resumed.blob, request.target);
+        }
+        Ok(found)
+    }
+
+    /// An upload that may replace a file expects the revision that has the name now.
+    fn remember(&mut self, blob: BlobNumber, target: UploadTarget) {
+        let expect = match &target {
+            UploadTarget::Create(_) => Expect::Absent,
+            UploadTarget::Replace(path) => {
+                let present = stat(&self.state, &FileTarget::Path(path.clone()));
+                present.map_or(Expect::Absent, |info| Expect::Revision(info.revision()))
+            }
+            UploadTarget::Append(_) | UploadTarget::Inode(_) => Expect::Any,
+        };
+        self.targets.insert(blob, (target, expect));
+    }
+
+    pub fn allocate(&mut self, request: AllocateGroup, nodes: &[u64]) -> Result<Allocation, Refusal> {
+        self.apply(PlaceGroup { request, nodes: ids(nodes) })
+    }
+
+    /// Returns the commit that gives an upload to the target that it was opened for, or else to the name `a`.
+    pub fn commit_of(&self, upload: FinishedUpload) -> CheckedCommit {
+        let size = upload.size;
+        let commit = match self.targets.get(&upload.blob).cloned() {
+            Some((UploadTarget::Create(path) | UploadTarget::Replace(path), expect)) => whole_at(path, expect, size),
+            Some((UploadTarget::Append(path), expect)) => {
+                Commit { mode: CommitMode::Append, ..whole_at(path, expect, size) }
+            }
+            Some((UploadTarget::Inode(inode), expect)) => Commit::whole(CommitTarget::Inode(inode), expect, size),
+            None => whole("a", Expect::Absent, size),
+        };
+        commit.with_upload(Some(CheckedUpload::Open(upload)))
+    }
+
+    /// Commits an upload. All commits of one blob and nonce are tries of the same request.
+    pub fn commit(&mut self, upload: FinishedUpload) -> Result<FileInfo, Refusal> {
+        let key = self.key(1 << 127 | u128::from(upload.blob.0) << 64 | upload.nonce.0);
+        Ok(self.apply(key.of(self.commit_of(upload)))?.file)
+    }
+
+    /// Opens an upload of at most one group, and returns it with reports of copies on nodes 1 and 2.
+    pub fn stage_bytes(&mut self, size: u64) -> CheckedUpload {
+        let (nonce, bytes) = (1_000_000 + self.log.len() as u128, u32::try_from(size).unwrap());
+        let created = self.create(replace_request(nonce, "staged"), &[1, 2, 3]).unwrap();
+        let chunks = (0..bytes.div_ceil(CHUNK)).map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));
+        CheckedUpload::Open(finished(created.blob, nonce, size, vec![report(0, 1, chunks.collect())]))
+    }
+
+    /// Uploads the bytes of a commit, if it has any.
+    pub fn stage(&mut self, commit: CheckedCommit) -> CheckedCommit {
+        let size = uploaded_bytes(&commit.ranges);
+        commit.with_upload((size > 0).then(|| self.stage_bytes(size)))
+    }
+
+    /// Uploads the bytes of a commit, and applies it.
+    pub fn send(&mut self, commit: CheckedCommit) -> Result<FileInfo, Refusal> {
+        let commit = self.stage(commit);
+        let committed = self.once(commit)?;
+        let repeated = self.execute(self.log.last().unwrap().clone());
+        assert_eq!(repeated, Ok(Outcome::CheckedCommit(committed.clone())), "a retry has the same result");
+        Ok(committed.file)
+    }
+
+    /// Uploads `chunks` full chunks in one group with copies on nodes 1 and 2.
+    pub fn upload(&mut self, text: &str, chunks: u32) -> FileInfo {
+        let commit = self.stage(whole(text, Expect::Absent, u64::from(chunks * CHUNK)));
+        self.once(commit).unwrap().file
+    }
+
+    /// Like [`Machine::upload`], and returns the blob.
+    pub fn upload_blob(&mut self, text: &str, chunks: u32) -> BlobNumber {
+        self.upload(text, chunks).blob.unwrap()
+    }
+
+    /// Opens an upload of an empty file that may replace the current one.
+    pub fn open_over(&mut self, nonce: u128, text: &str) -> BlobNumber {
+        self.create(CreateBlob { size_hint: Some(0), ..replace_request(nonce, text) }, &[]).unwrap().blob
+    }
+
+    /// Opens an upload with its first group on nodes 1, 2 and 3.
+    pub fn open(&mut self, nonce: u128, text: &str) -> BlobNumber {
+        self.create(create_request(nonce, text), &[1, 2, 3]).unwrap().blob
+    }
+
+    pub fn delete(&mut self, request: u128, text: &str) -> Result<FileInfo, Refusal> {
+        self.delete_tried_at(request, text, self.now)
+    }
+
+    pub fn delete_tried_at(&mut self, request: u128, text: &str, tried: u64) -> Result<FileInfo, Refusal> {
+        self.apply(request_key(request, tried).of(DeleteFile { path: path(text), expected: None }))
+    }
+
+    /// Deletes a name that exists.
+    pub fn remove(&mut self, text: &str) -> FileInfo {
+        self.once(DeleteFile { path: path(text), expected: None }).unwrap()
+    }
+
+    pub fn rename(&mut self, request: u128, from: &str, to: &str) -> Result<MovedName, Refusal> {
+        self.apply(self.key(request).of(move_of(from, to)))
+    }
+
+    pub fn link(&mut self, inode: InodeId, text: &str) -> Result<ListEntry, Refusal> {
+        self.once(MakeLink { inode, path: path(text), replaces: false })
+    }
+
+    pub fn make_directory(&mut self, request: u128, text: &str) -> Result<DirectoryInfo, Refusal> {
+        let make = MakeDirectory { path: path(text), attributes: WallTime(7).into(), is_exclusive: false };
+        self.apply(self.key(request).of(make))
+    }
+
+    pub fn remove_directory(&mut self, request: u128, text: &str, when_empty: bool) -> Result<(), Refusal> {
+        self.apply(self.key(request).of(RemoveDirectory { path: path(text), when_empty, expected: None }))
+    }
+
+    pub fn set_attributes(&mut self, text: &str, change: AttributeChange) -> ListEntry {
+        self.once(SetAttributes { target: by_name(text), change, extended: None }).unwrap()
+    }
+
+    pub fn purge(&mut self, prefix: &str) -> Purged {
+        self.once(Purge { prefix: prefix.to_owned(), whole_name: false }).unwrap()
+    }
+
+    pub fn stat(&self, text: &str) -> Result<FileInfo, Refusal> {
+        query(stat(&self.state, &by_name(text)))
+    }
+
+    pub fn by_id(&self, inode: InodeId) -> Result<FileInfo, Refusal> {
+        query(stat(&self.state, &FileTarget::Inode(inode)))
+    }
+
+    pub fn find(&self, target: &FileTarget) -> Result<Option<ListEntry>, Refusal> {
+        query(find_entry(&self.state, target))
+    }
+
+    /// Returns the file or directory that has a name.
+    pub fn inode(&self, text: &str) -> InodeId {
+        self.find(&by_name(text)).unwrap().unwrap().inode()
+    }
+
+    pub fn directory(&self, text: &str) -> DirectoryInfo {
+        let Ok(Some(ListEntry::Directory(info))) = self.find(&by_name(text)) else { panic!("{text} is no directory") };
+        info
+    }
+
+    /// Locates a blob for a reader of a file.
+    pub fn locate_in(&self, inode: InodeId, blob: BlobNumber) -> Result<Vec<GroupLocations>, Refusal> {
+        query(locate(&self.state, &LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 }))
+    }
+
+    /// Locates a blob for a reader of its first user.
+    pub fn locate(&self, blob: BlobNumber) -> Vec<GroupLocations> {
+        let user = BlobUsers::of(blob, &BLOBS.referred(&self.state, blob).unwrap()).next(&self.state).unwrap();
+        self.locate_in(user.unwrap().inode, blob).unwrap()
+    }
+
+    /// Returns the extents of a revision: their blobs, where they begin there, and their lengths.
+    pub fn extents(&self, revision: Revision) -> Result<Vec<(BlobNumber, u64, u64)>, Refusal> {
+        let list = query(list_extents(&self.state, &ListExtents { revision }))?;
+        Ok(list.extents.iter().map(|extent| (extent.blob, extent.from, extent.length)).collect())
+    }
+
+    /// Reads a revision as far as the metadata takes part.
+    pub fn origins(&self, file: &FileInfo) -> Result<Origins, Refusal> {
+        let mut bytes = vec![None; file.size as usize];
+        let list = query(list_extents(&self.state, &ListExtents { revision: file.revision() }))?;
+        for Extent { offset, blob, from, length, .. } in list.extents {
+            self.locate_in(file.inode, blob).unwrap();
+            (0..length).for_each(|byte| bytes[(offset + byte) as usize] = Some((blob, from + byte)));
+        }
+        Ok(bytes)
+    }
+
+    pub fn list(&self, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
+        let request = ListFiles { prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
+        list(&self.state, &request).unwrap()
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.list("", None, 1000).entries.iter().map(ListEntry::text).collect()
+    }
+
+    /// Returns what can be restored, read in pages of this length.
+    pub fn deleted(&self, prefix: &str, limit: u32) -> Vec<DeletedFile> {
+        let (mut files, mut after) = (Vec::new(), None);
+        loop {
+            let request = ListDeleted { prefix: prefix.to_owned(), whole_name: false, after, limit };
+            let page = list_deleted(&self.state, ClusterTime(self.now), &request).unwrap();
+            assert!(page.files.len() <= limit as usize);
+            files.extend(page.files);
+            after = page.next;
+            if after.is_none() {
+                return files;
+            }
+        }
+    }
+
+    /// Returns the files and versions that can be restored.
+    pub fn deleted_files(&self) -> Vec<FileInfo> {
+        let file = |item: DeletedFile| if let ListEntry::File(info) = item.entry { Some(info) } else { None };
+        self.deleted("", 1000).into_iter().filter_map(file).collect()
+    }
+
+    /// Returns the names in the trash, each with the reason.
+    pub fn trash(&self) -> Vec<String> {
+        self.deleted("", 1000).iter().map(|item| format!("{} {}", item.entry.text(), item.reason)).collect()
+    }
+}

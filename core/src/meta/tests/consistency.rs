@@ -1,0 +1,259 @@
+//! Checks that all tables and counters of a state agree with each other. It reads only the decoded rows.
+
+use super::super::inspect::*;
+use super::*;
+use crate::id::CommitNumber;
+use crate::limit::{NAME_BYTES_MAX, RESERVED_INODES};
+use std::cmp::Reverse;
+
+/// The rows of a state.
+#[derive(Default)]
+struct Tables {
+    counters: Counters,
+    entries: BTreeMap<(InodeId, String), EntryTarget>,
+    inodes: BTreeMap<InodeId, InodeRecord>,
+    links: BTreeSet<(InodeId, InodeId, String)>,
+    reservations: BTreeMap<InodeId, InodeReservation>,
+    extents: BTreeMap<(CommitNumber, u32), ExtentRecord>,
+    old_versions: BTreeMap<(InodeId, CommitNumber), OldVersion>,
+    old_revisions: BTreeSet<(InodeId, CommitNumber, Reverse<CommitNumber>)>,
+    trash: BTreeMap<TrashKey, TrashRecord>,
+    removed: BTreeMap<(String, Reverse<u64>), ClusterTime>,
+    blobs: BTreeMap<BlobNumber, BlobRecord>,
+    uses: Vec<(BlobNumber, VersionId)>,
+    uploads: BTreeMap<UploadNonce, UploadRecord>,
+    open_uploads: BTreeMap<String, Vec<BlobNumber>>,
+    abandoned: BTreeMap<BlobNumber, FreedBlob>,
+    freed: BTreeMap<BlobNumber, FreedBlob>,
+    groups: Vec<(BlobNumber, GroupIndex)>,
+    indexed: BTreeSet<(BlobNumber, GroupIndex)>,
+    requests: BTreeMap<RequestId, ClusterTime>,
+    request_order: Vec<(u64, RequestId)>,
+}
+
+/// Panics unless the state is consistent.
+pub fn check(state: &Memory) {
+    let tables = Tables::read(state);
+    tables.check_names();
+    tables.check_directories();
+    tables.check_trash();
+    tables.check_versions();
+    tables.check_blobs();
+    tables.check_totals();
+    tables.check_requests(state);
+    assert_eq!(unindexed_groups(state, &tables.groups).unwrap(), []);
+}
+
+impl Tables {
+    fn read(state: &Memory) -> Tables {
+        let mut all = Tables::default();
+        for (key, value) in &state.pairs {
+            match inspect::record(key, value).unwrap().unwrap() {
+                StateRecord::Counters((), counters) => all.counters = counters,
+                StateRecord::Entry(key, target) => all.entries.extend([(key, target)]),
+                StateRecord::Inode(id, record) => all.inodes.extend([(id, record)]),
+                StateRecord::Link(key, ()) => all.links.extend([key]),
+                StateRecord::InodeReservation(first, record) => all.reservations.extend([(first, record)]),
+                StateRecord::Extent(key, extent) => all.extents.extend([(key, extent)]),
+                StateRecord::OldVersion(key, old) => all.old_versions.extend([(key, old)]),
+                StateRecord::OldRevision(key, ()) => all.old_revisions.extend([key]),
+                StateRecord::Trash(key, record) => all.trash.extend([(key, record)]),
+                StateRecord::Removed(key, at) => all.removed.extend([(key, at)]),
+                StateRecord::Blob(number, record) => all.blobs.extend([(number, record)]),
+                StateRecord::Use((blob, Reverse(inode), Reverse(created)), ()) => {
+                    all.uses.push((blob, VersionId { inode, created }));
+                }
+                StateRecord::Upload(nonce, record) => all.uploads.extend([(nonce, record)]),
+                StateRecord::OpenUploads(name, blobs) => all.open_uploads.extend([(name, blobs)]),
+                StateRecord::Abandoned(number, blob) => all.abandoned.extend([(number, blob)]),
+                StateRecord::Freed(_, freed) => assert_eq!(all.freed.insert(freed.blob.number, freed), None),
+                StateRecord::Group(group, _) => all.groups.push(group),
+                StateRecord::PlacedOn((.., group), ()) | StateRecord::RepairNeed((_, group), ()) => {
+                    all.indexed.insert(group);
+                }
+                StateRecord::Request(request, record) => all.requests.extend([(request, record.at)]),
+                StateRecord::RequestOrder(number, request) => all.request_order.push((number, request)),
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// The entries are exactly the names that the inodes know.
+    fn check_names(&self) {
+        let (mut known, mut further) = (BTreeMap::new(), 0);
+        for (id, record) in &self.inodes {
+            assert!(*id < self.counters.next_inode);
+            assert_eq!(record.place == InodePlace::Root, *id == InodeId::ROOT);
+            let InodePlace::Linked { first, count } = &record.place else { continue };
+            let others = self.links.iter().filter(|(inode, ..)| inode == id);
+            let mut names: Vec<_> = others.map(|(_, directory, component)| (*directory, component.clone())).collect();
+            further += names.len();
+            names.push((first.directory, first.component.clone()));
+            assert_eq!(names.len(), *count as usize, "the links of inode {id}");
+            for (directory, component) in names {
+                let (key, target) = match record.body {
+                    InodeBody::File(..) => (component, EntryTarget::File(*id)),
+                    InodeBody::Directory(_) => {
+                        assert!(*count == 1 && !self.entries.contains_key(&(directory, component.clone())));
+                        (format!("{component}/"), EntryTarget::Directory(*id))
+                    }
+                };
+                assert_eq!(known.insert((directory, key), target), None);
+            }
+        }
+        assert_eq!(known, self.entries);
+        assert_eq!(further, self.links.len());
+    }
+
+    /// All entries are below the root, and directories count them and bound their lengths.
+    fn check_directories(&self) {
+        let mut reached = 0;
+        let mut next = Vec::from_iter(self.inodes.get_key_value(&InodeId::ROOT));
+        while let Some((id, record)) = next.pop() {
+            let (state, mut counted) = (record.directory().unwrap(), (0, 0));
+            for ((_, component), target) in self.entries.iter().filter(|((directory, _), _)| directory == id) {
+                let inode = self.inodes.get_key_value(&target.inode()).unwrap();
+                let below = inode.1.directory().map_or(0, |inner| usize::from(inner.longest));
+                let length = if below > 0 { component.len() + below } else { component.trim_end_matches('/').len() };
+                assert!(length <= state.longest.into() && usize::from(state.longest) <= NAME_BYTES_MAX);
+                next.extend(inode.1.directory().map(|_| inode));
+                counted = (counted.0 + 1, counted.1 + u64::from(inode.1.directory().is_some()));
+                reached += 1;
+            }
+            assert_eq!((state.entries, state.subdirectories), counted, "directory {id}");
+            assert!(state.is_kept || state.entries > 0, "directory {id} should be gone");
+        }
+        assert_eq!(reached, self.entries.len());
+    }
+
+    /// Everything without a name has an item that removes it, and the indexes of the trash are complete.
+    fn check_trash(&self) {
+        for (id, record) in &self.inodes {
+            let InodePlace::Trash(key) = record.place else { continue };
+            assert!(matches!(self.trash[&key].item, TrashItem::Entry(target) if target.inode() == *id));
+            assert!(record.directory().is_none_or(|state| state.entries == 0));
+        }
+        let items = self.trash.iter().filter(|(_, record)| matches!(record.item, TrashItem::Version(_)));
+        let olds = self.old_versions.iter().map(|(&(inode, created), old)| {
+            assert_eq!(old.version.created, created);
+            (old.trash, TrashItem::Version(VersionId { inode, created }))
+        });
+        assert_eq!(BTreeMap::from_iter(items.map(|(key, record)| (*key, record.item))), olds.collect());
+        let revisions = self.old_versions.iter().map(|(key, old)| (key.0, old.version.commit, Reverse(key.1)));
+        assert_eq!(self.old_revisions, revisions.collect());
+        let listed = self.trash.iter().filter_map(|(key, record)| Some((record.listed_as(*key)?, key.at)));
+        assert_eq!(self.removed, listed.collect());
+        for (key, record) in &self.trash {
+            assert!(key.number < self.counters.next_trash && key.at <= self.counters.time);
+            assert!(key.at >= self.counters.first_in_trash[key.retention as usize], "{key:?} would never expire");
+            assert!(key.retention != Retention::Grace || record.origin.is_some());
+        }
+    }
+
+    /// The extents and the uses are exactly those of the versions.
+    fn check_versions(&self) {
+        let current = self.inodes.iter().filter_map(|(id, record)| match &record.body {
+            InodeBody::File(version, redundancy) => Some((*id, version, redundancy.copies())),
+            InodeBody::Directory(_) => None,
+        });
+        let old = self.old_versions.iter().map(|((id, _), old)| (*id, &old.version, 1));
+        let (mut uses, mut rows, mut numbers) = (Vec::new(), 0, BTreeSet::new());
+        for (inode, version, copies) in current.chain(old) {
+            assert!(numbers.insert(version.created) && version.since <= version.created.min(version.commit));
+            assert!(version.created.max(version.commit) < self.counters.next_commit);
+            let (blobs, stored) = match version.layout {
+                VersionLayout::Whole(blob) => (BTreeSet::from([blob]), version.size),
+                VersionLayout::Extents { count, stored } => {
+                    rows += count as usize;
+                    (self.check_extents(version, count), stored)
+                }
+            };
+            assert_eq!(blobs.iter().map(|blob| self.blobs[blob].length().unwrap()).sum::<u64>(), stored);
+            assert!(blobs.iter().all(|blob| self.blobs[blob].copies() >= copies), "the copies of inode {inode}");
+            uses.extend(blobs.into_iter().map(|blob| (blob, version.id(inode))));
+        }
+        assert_eq!(rows, self.extents.len());
+        let mut recorded = self.uses.clone();
+        for (number, blob) in &self.blobs {
+            let BlobState::Stored { first_user, .. } = blob.state else { continue };
+            recorded.extend(first_user.map(|user| (*number, user)));
+            assert!(uses.iter().any(|(used, _)| used == number), "blob {number} should be freed");
+        }
+        uses.sort();
+        recorded.sort();
+        assert_eq!(recorded, uses);
+    }
+
+    /// Returns the blobs of a version with extents.
+    fn check_extents(&self, version: &VersionRecord, count: u32) -> BTreeSet<BlobNumber> {
+        let (mut commit, mut blobs) = (version.since, BTreeSet::new());
+        for extent in (0..count).map(|number| self.extents[&(version.created, number)]) {
+            assert!(extent.commit >= commit);
+            commit = extent.commit;
+            blobs.extend(extent.blob);
+            assert!(
+                extent.blob.is_none_or(|blob| Some(extent.from + extent.span.length) <= self.blobs[&blob].length())
+            );
+        }
+        assert_eq!(commit, version.commit);
+        blobs
+    }
+
+    /// Each blob is in the table of its stage, and has its groups.
+    fn check_blobs(&self) {
+        let (mut groups, mut stages) = (Vec::new(), [0; 3]);
+        for (number, blob) in &self.blobs {
+            assert!(*number < self.counters.next_blob);
+            let (stage, count) = match &blob.state {
+                BlobState::Stored { .. } => (None, blob.groups()),
+                BlobState::Open(open) => {
+                    assert_eq!(self.uploads[&open.nonce].blob, *number);
+                    (Some(0), open.groups)
+                }
+                BlobState::Abandoned => (Some(1), self.abandoned[number].groups),
+                BlobState::Freed => (Some(2), self.freed[number].groups),
+            };
+            stage.into_iter().for_each(|stage| stages[stage] += 1);
+            groups.extend((0..count).map(|index| (*number, GroupIndex(index))));
+        }
+        assert_eq!(stages, [self.uploads.len(), self.abandoned.len(), self.freed.len()]);
+        assert_eq!(groups, self.groups);
+        assert!(self.indexed.iter().all(|group| groups.contains(group)));
+        let mut named = BTreeMap::<String, Vec<BlobNumber>>::new();
+        self.uploads.values().for_each(|upload| named.entry(upload.name.to_string()).or_default().push(upload.blob));
+        named.values_mut().for_each(|blobs| blobs.sort_by_key(|blob| Reverse(*blob)));
+        assert_eq!(named, self.open_uploads);
+    }
+
+    fn check_totals(&self) {
+        let sizes = |has_name: bool| {
+            let files = self.inodes.values().filter(move |record| (record.links() > 0) == has_name);
+            files.filter_map(|record| Some(record.version()?.size))
+        };
+        let counters = &self.counters;
+        assert_eq!((counters.files, counters.file_bytes), (sizes(true).count() as u64, sizes(true).sum()));
+        let old = self.old_versions.values().map(|old| old.version.size);
+        assert_eq!(counters.removed_bytes, sizes(false).chain(old).sum::<u64>());
+        assert_eq!(counters.freed_bytes, self.freed.values().map(|freed| freed.bytes).sum::<u64>());
+        assert_eq!(counters.open_uploads, self.uploads.len() as u64);
+        assert_eq!(counters.inode_reservations, self.reservations.len() as u64);
+        for (first, reservation) in &self.reservations {
+            for (id, _) in self.inodes.range(*first..InodeId(first.0 + RESERVED_INODES)) {
+                let position = id.0 - first.0;
+                assert_eq!(reservation.used[position as usize / 64] >> (position % 64) & 1, 1, "inode {id}");
+            }
+        }
+    }
+
+    fn check_requests(&self, state: &Memory) {
+        let bounds = REQUEST_ORDER.bounds(state).unwrap();
+        assert!(self.request_order.iter().map(|(number, _)| *number).eq(bounds.first..bounds.next));
+        let ages: Vec<ClusterTime> = self.request_order.iter().map(|(_, request)| self.requests[request]).collect();
+        assert!(ages.is_sorted() && ages.len() == self.requests.len());
+        assert_eq!(ages.first().copied(), self.counters.oldest_request);
+        let rows = state.pairs.iter().filter(|(key, _)| [REQUESTS.number(), REQUEST_ORDER.number()].contains(&key[0]));
+        let stored = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+        assert!((stored..=stored + 32 * ages.len() as u64).contains(&self.counters.request_bytes));
+    }
+}

@@ -1,0 +1,85 @@
+//! Merges change where the bytes of a file are, and nothing else.
+
+use super::edit::with_file;
+use super::*;
+
+/// Returns a cluster with a file of 100 bytes and three extents.
+fn with_edited_file() -> (Machine, FileInfo) {
+    let (mut machine, file) = with_file();
+    let file = machine.send(write(&file, 10..20)).unwrap();
+    let file = machine.send(write(&file, 30..40)).unwrap();
+    machine.now += 1000;
+    (machine, file)
+}
+
+fn next_blob(machine: &Machine) -> BlobNumber {
+    counters(&machine.state).unwrap().next_blob
+}
+
+#[test]
+fn a_merge_keeps_the_revision_and_the_times() {
+    let (mut machine, file) = with_edited_file();
+    let (root, blob) = (machine.find(&FileTarget::Inode(InodeId::ROOT)), next_blob(&machine));
+    let merged = machine.send(merge_of(&file, 0..100)).unwrap();
+    assert_eq!(merged, FileInfo { blob: Some(blob), extents: 0, stored_bytes: 100, ..file.clone() });
+    assert_eq!(machine.extents(file.revision()), Ok(vec![(blob, 0, 100)]));
+    assert_eq!((machine.find(&FileTarget::Inode(InodeId::ROOT)), machine.trash()), (root, vec![]));
+    assert!(machine.send(write(&file, 0..1)).is_ok(), "a writer that expects the revision does not notice");
+}
+
+#[test]
+fn a_merge_keeps_the_edits_since_its_base() {
+    let (mut machine, base) = with_edited_file();
+    let blob = next_blob(&machine);
+    let merge = machine.stage(merge_of(&base, 0..100));
+    let written = machine.send(write(&base, 5..15)).unwrap();
+    let cut = machine.send(Commit { size: 50, ..write(&written, 0..0) }).unwrap();
+    let grown = machine.send(write(&cut, 110..120)).unwrap();
+    let revisions = [&base, &written, &cut, &grown];
+    let before = revisions.map(|file| machine.origins(file).unwrap());
+    let merged = machine.once(merge).unwrap().file;
+    assert_eq!((merged.revision(), merged.size, merged.changed), (grown.revision(), 120, grown.changed));
+    machine.wait(delete_grace_ms());
+    machine.reclaim_all();
+    for (file, before) in revisions.into_iter().zip(before) {
+        let moved = |(origin, offset): (Option<(BlobNumber, u64)>, u64)| {
+            origin.map(|origin| if origin.0 < blob { (blob, offset) } else { origin })
+        };
+        assert_eq!(machine.origins(file), Ok(before.into_iter().zip(0..).map(moved).collect()));
+    }
+    assert_eq!(machine.rows_of(BLOBS.number()), 3, "the merged blobs are freed");
+}
+
+#[test]
+fn a_merge_of_a_range_keeps_the_other_extents_and_holes() {
+    let (mut machine, file) = with_edited_file();
+    let hole = vec![EditedRange { span: (60..70).into(), is_hole: true }];
+    let file = machine.send(Commit { ranges: hole, ..write(&file, 0..0) }).unwrap();
+    let (first, blob) = (BlobNumber(1), next_blob(&machine));
+    machine.send(merge_of(&file, 10..40)).unwrap();
+    let expected = vec![(first, 0, 10), (blob, 0, 30), (first, 40, 20), (first, 70, 30)];
+    assert_eq!(machine.extents(file.revision()), Ok(expected));
+}
+
+#[test]
+fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
+    let (mut machine, base) = with_edited_file();
+    let later = machine.send(write(&base, 0..1)).unwrap();
+    let mut merged = machine.clone();
+    merged.send(merge_of(&later, 0..100)).unwrap();
+    assert_eq!(merged.send(merge_of(&base, 0..100)), Err(Refusal::Replaced));
+    assert!(merged.send(merge_of(&later, 0..50)).is_ok(), "two clients can merge the same revision");
+    machine.send(rewrite(&later, 100)).unwrap();
+    assert_eq!(machine.send(merge_of(&later, 0..100)), Err(Refusal::Replaced));
+}
+
+#[test]
+fn many_merges_without_an_edit_do_not_hide_an_earlier_revision() {
+    let (mut machine, first) = with_edited_file();
+    let bytes = machine.origins(&first);
+    let second = machine.send(write(&first, 0..1)).unwrap();
+    for _ in 0..40 {
+        machine.send(merge_of(&second, 0..100)).unwrap();
+        assert_eq!(machine.origins(&first), bytes);
+    }
+}

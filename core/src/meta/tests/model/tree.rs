@@ -1,0 +1,260 @@
+//! Names, as one map of whole names.
+
+use super::*;
+
+fn is_below(text: &str, directory: &str) -> bool {
+    text.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Returns the names of the directories above a name, the nearest first.
+fn above(text: &str) -> impl Iterator<Item = &str> {
+    text.rmatch_indices('/').map(|(slash, _)| &text[..slash])
+}
+
+impl Model {
+    pub fn draw_inode(&mut self) -> InodeId {
+        self.last_inode += 1;
+        InodeId(self.last_inode)
+    }
+
+    pub fn links(&self, inode: InodeId) -> u32 {
+        self.names.values().filter(|own| **own == inode).count() as u32 + u32::from(inode == InodeId::ROOT)
+    }
+
+    /// Returns the name that the state uses for an inode. Of several, it keeps one for as long as that exists.
+    pub fn name_of(&self, inode: InodeId) -> FileName {
+        let last = || self.last_item(inode)?.origin.as_ref().map(|(text, _)| text);
+        self.first_names.get(&inode).or_else(last).map_or(FileName::of_nameless(inode), |text| name(text))
+    }
+
+    fn is_directory(&self, inode: InodeId) -> bool {
+        inode == InodeId::ROOT || self.directories.contains_key(&inode)
+    }
+
+    fn children(&self, directory: &str) -> Vec<InodeId> {
+        self.names.iter().filter(|(text, _)| above(text).next() == Some(directory)).map(|(_, inode)| *inode).collect()
+    }
+
+    fn parent(&self, text: &str) -> InodeId {
+        above(text).next().map_or(InodeId::ROOT, |parent| self.names[parent])
+    }
+
+    /// Returns the whole name of a path.
+    fn whole_name(&self, path: &FilePath) -> Result<String, Refusal> {
+        match path.start {
+            InodeId::ROOT => Ok(path.name.to_string()),
+            start if self.is_directory(start) && self.links(start) > 0 => {
+                Ok(format!("{}/{}", self.name_of(start), path.name))
+            }
+            _ => Err(Refusal::DirectoryGone),
+        }
+    }
+
+    /// Returns the whole name of a path and what has it. Refuses a path that leads through a file.
+    fn look(&self, path: &FilePath) -> Result<(String, Option<InodeId>), Refusal> {
+        let text = self.whole_name(path)?;
+        if above(&text).any(|parent| self.names.get(parent).is_some_and(|inode| !self.is_directory(*inode))) {
+            return Err(Refusal::NameConflict);
+        }
+        let present = self.names.get(&text).copied();
+        Ok((text, present))
+    }
+
+    fn existing(&self, path: &FilePath, expected: Option<InodeId>) -> Result<(String, InodeId), Refusal> {
+        let text = self.whole_name(path)?;
+        let inode = self.names.get(&text).copied().filter(|inode| expected.is_none_or(|expected| expected == *inode));
+        Ok((text, inode.ok_or(Refusal::NotFound)?))
+    }
+
+    /// Returns the file that has a name. Refuses a name that no file can have.
+    pub fn occupant(&self, path: &FilePath) -> Result<Option<InodeId>, Refusal> {
+        let (_, present) = self.look(path)?;
+        if present.is_some_and(|inode| self.is_directory(inode)) { Err(Refusal::NameConflict) } else { Ok(present) }
+    }
+
+    /// Keeps the directory of a name if the request asks for that.
+    fn keep_parent(&mut self, text: &str, parents: Parents) {
+        let parent = self.parent(text);
+        self.directories.entry(parent).and_modify(|is_kept| *is_kept |= parents == Parents::Existing);
+    }
+
+    fn make_parents(&mut self, text: &str, parents: Parents) -> Result<(), Refusal> {
+        let missing: Vec<&str> = above(text).filter(|parent| !self.names.contains_key(*parent)).collect();
+        for parent in missing.into_iter().rev() {
+            if parents == Parents::Existing {
+                return Err(Refusal::DirectoryGone);
+            }
+            let inode = self.draw_inode();
+            self.directories.insert(inode, false);
+            self.names.insert(parent.to_owned(), inode);
+            self.first_names.insert(inode, parent.to_owned());
+        }
+        self.keep_parent(text, parents);
+        Ok(())
+    }
+
+    /// Gives an inode a name, and takes that from what has it.
+    pub fn put_name(&mut self, path: &FilePath, inode: InodeId) -> Result<(), Refusal> {
+        let text = self.whole_name(path)?;
+        if self.names.contains_key(&text) {
+            self.unlink(&text, RemovalReason::Replaced, path.parents)?;
+        }
+        self.make_parents(&text, path.parents)?;
+        self.first_names.entry(inode).or_insert(text.clone());
+        self.names.insert(text, inode);
+        Ok(())
+    }
+
+    fn unlink(&mut self, text: &str, reason: RemovalReason, parents: Parents) -> Result<(), Refusal> {
+        if !self.children(text).is_empty() {
+            return Err(Refusal::DirectoryNotEmpty);
+        }
+        self.keep_parent(text, parents);
+        let inode = self.names.remove(text).unwrap();
+        if self.first_names[&inode] == text {
+            let others = self.names.iter().filter(|(_, own)| **own == inode).map(|(text, _)| text);
+            match others.min_by_key(|text| (self.parent(text), *text)) {
+                Some(next) => self.first_names.insert(inode, next.clone()),
+                None => self.first_names.remove(&inode),
+            };
+        }
+        self.discard(inode, Some((text.to_owned(), reason)), None);
+        Ok(())
+    }
+
+    /// Removes the directories that are empty and not kept.
+    fn prune(&mut self) {
+        for (text, inode) in self.names.clone().into_iter().rev() {
+            if self.directories.get(&inode) == Some(&false) && self.children(&text).is_empty() {
+                self.names.remove(&text);
+                self.first_names.remove(&inode);
+                self.directories.remove(&inode);
+            }
+        }
+    }
+
+    pub fn delete(&mut self, DeleteFile { path, expected }: &DeleteFile) -> Result<FileInfo, Refusal> {
+        let (text, inode) = self.existing(path, *expected)?;
+        if self.is_directory(inode) {
+            return Err(Refusal::NotFound);
+        }
+        self.unlink(&text, RemovalReason::Deleted, path.parents)?;
+        self.prune();
+        Ok(self.file_info(inode, path.name.clone()))
+    }
+
+    pub fn make_directory(&mut self, request: &MakeDirectory) -> Result<DirectoryInfo, Refusal> {
+        let inode = match self.look(&request.path)? {
+            (_, Some(inode)) if self.is_directory(inode) && !request.is_exclusive => inode,
+            (_, Some(_)) => return Err(Refusal::NameExists),
+            (_, None) => {
+                let inode = self.draw_inode();
+                self.put_name(&request.path, inode).map(|()| inode)?
+            }
+        };
+        self.directories.insert(inode, true);
+        Ok(self.directory_info(inode, request.path.name.clone()))
+    }
+
+    pub fn remove_directory(&mut self, request: &RemoveDirectory) -> Result<(), Refusal> {
+        let (text, inode) = self.existing(&request.path, request.expected)?;
+        if !self.is_directory(inode) {
+            return Err(Refusal::NotFound);
+        }
+        if request.when_empty && !self.children(&text).is_empty() {
+            self.directories.insert(inode, false);
+        } else {
+            self.unlink(&text, RemovalReason::Deleted, request.path.parents)?;
+            self.prune();
+        }
+        Ok(())
+    }
+
+    pub fn rename(&mut self, request: &MoveName) -> Result<MovedName, Refusal> {
+        let (from, inode) = self.existing(&request.from, request.expected)?;
+        let (to, present) = self.look(&request.to)?;
+        if is_below(&to, &from) {
+            return Err(Refusal::MoveIntoItself);
+        }
+        if present.is_some_and(|present| !request.replaces || self.is_directory(present) != self.is_directory(inode)) {
+            return Err(Refusal::NameExists);
+        }
+        if present != Some(inode) {
+            if present.is_some() {
+                self.unlink(&to, RemovalReason::Replaced, request.to.parents)?;
+            }
+            self.keep_parent(&from, request.from.parents);
+            self.make_parents(&to, request.to.parents)?;
+            let moved = |text: String| {
+                if text == from || is_below(&text, &from) { format!("{to}{}", &text[from.len()..]) } else { text }
+            };
+            self.names =
+                std::mem::take(&mut self.names).into_iter().map(|(text, inode)| (moved(text), inode)).collect();
+            self.first_names.values_mut().for_each(|text| *text = moved(text.clone()));
+            self.prune();
+        }
+        Ok(match self.describe(inode, request.to.name.clone()) {
+            ListEntry::File(file) => MovedName::File(file),
+            ListEntry::Directory(_) => MovedName::Directory,
+        })
+    }
+
+    pub fn link(&mut self, &MakeLink { inode, ref path, replaces }: &MakeLink) -> Result<ListEntry, Refusal> {
+        if !self.can_link(inode) {
+            return Err(Refusal::NotFound);
+        }
+        if self.is_directory(inode) && self.links(inode) > 0 {
+            return Err(Refusal::LinkToDirectory);
+        }
+        let (text, present) = self.look(path)?;
+        match present.map(|present| (self.is_directory(inode), self.is_directory(present))) {
+            None => {}
+            Some((false, false)) if replaces => {}
+            Some((false, true)) if path.parents == Parents::Implicit => return Err(Refusal::NameConflict),
+            Some(_) => return Err(Refusal::NameExists),
+        }
+        if present != Some(inode) {
+            self.put_name(path, inode)?;
+            self.restore(inode, &text);
+            self.directories.entry(inode).and_modify(|is_kept| *is_kept = true);
+        }
+        Ok(self.describe(inode, path.name.clone()))
+    }
+
+    /// Returns what a request with an inode id finds.
+    pub fn find(&self, inode: InodeId) -> Option<ListEntry> {
+        self.is_usable(inode).then(|| self.describe(inode, self.name_of(inode)))
+    }
+
+    /// Returns the listing of all files and kept directories.
+    pub fn listing(&self) -> Vec<ListEntry> {
+        let listed = self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));
+        let mut entries: Vec<_> = listed.map(|(text, inode)| self.describe(*inode, name(text))).collect();
+        entries.sort_by_key(ListEntry::text);
+        entries
+    }
+
+    fn describe(&self, inode: InodeId, name: FileName) -> ListEntry {
+        if self.is_directory(inode) {
+            ListEntry::Directory(self.directory_info(inode, name))
+        } else {
+            ListEntry::File(self.file_info(inode, name))
+        }
+    }
+
+    fn directory_info(&self, inode: InodeId, name: FileName) -> DirectoryInfo {
+        let text = &self.first_names[&inode];
+        let children = self.children(text);
+        DirectoryInfo {
+            inode,
+            parent: self.parent(text),
+            name,
+            entries: children.len() as u64,
+            subdirectories: children.iter().filter(|child| self.is_directory(**child)).count() as u64,
+            is_kept: self.directories[&inode],
+            attributes: START.into(),
+            changed: FileTime::default(),
+            extended: Default::default(),
+        }
+    }
+}

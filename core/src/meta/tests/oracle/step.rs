@@ -1,0 +1,278 @@
+//! The steps of random histories.
+
+use super::*;
+use proptest::sample::Index;
+
+pub const NAMES: [&str; 8] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g"];
+/// Names of files and directories.
+const PLACES: [&str; 12] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g", "e", "e/f", "h", "h/i/j"];
+
+/// One step of a random history. Indexes select among the inodes, revisions and chunks that exist or have existed.
+#[derive(Clone, Debug)]
+pub enum Step {
+    Create {
+        nonce: u8,
+        name: usize,
+        empty: bool,
+        sized: bool,
+        target: fn(FilePath) -> UploadTarget,
+        nodes: Vec<NodeId>,
+    },
+    Resume {
+        nonce: u8,
+        name: usize,
+        sized: bool,
+        target: fn(FilePath) -> UploadTarget,
+    },
+    Allocate {
+        nonce: u8,
+        group: u32,
+        raise: u32,
+        nodes: Vec<NodeId>,
+        reports: Vec<Reports>,
+    },
+    Commit {
+        nonce: u8,
+        complete: bool,
+        size: u64,
+        expect: Expectation,
+        reports: Vec<Reports>,
+    },
+    Reserve,
+    /// Commits a small blob that may be wrong.
+    Store {
+        nonce: u8,
+        name: usize,
+        expect: Expectation,
+        nodes: Vec<NodeId>,
+        chunk: Option<Reports>,
+    },
+    /// Commits a correct small blob. A piece is a length, and whether it is uploaded, a hole, or left as it is.
+    Change {
+        change: Change,
+        pieces: Vec<(u64, Option<bool>)>,
+        expect: Expectation,
+    },
+    Delete {
+        place: Place,
+        expected: Option<Index>,
+    },
+    DeleteMany {
+        places: Vec<Place>,
+    },
+    Move {
+        from: Place,
+        to: Place,
+        replaces: bool,
+    },
+    Link {
+        inode: Index,
+        place: Place,
+        replaces: bool,
+    },
+    /// Gives an item of the trash its name back.
+    Restore {
+        item: Index,
+    },
+    Purge {
+        prefix: &'static str,
+        whole_name: bool,
+    },
+    MakeDirectory {
+        place: Place,
+        is_exclusive: bool,
+    },
+    RemoveDirectory {
+        place: Place,
+        when_empty: bool,
+    },
+    Late {
+        nonce: u8,
+        reports: Vec<Reports>,
+    },
+    Receipts {
+        reporter: u64,
+        told: Vec<ReportedChunk>,
+    },
+    Reclaim {
+        is_deleted: bool,
+        is_short: bool,
+    },
+    Again {
+        step: Index,
+    },
+    Wait {
+        seconds: u64,
+    },
+}
+
+/// The target and the mode of a commit.
+#[derive(Clone, Debug)]
+pub enum Change {
+    New { place: Option<Place>, base: Option<Index> },
+    Append(Place),
+    InPlace { file: Index, keeps_size: bool },
+    Replace { file: Index, base: Option<Index> },
+    Merge { base: Index },
+}
+
+#[derive(Clone, Debug)]
+pub enum Expectation {
+    Absent,
+    Any,
+    /// The revision that the target has, if any.
+    Current,
+    Revision(Index),
+}
+
+/// How a step names a file or directory.
+#[derive(Clone, Debug)]
+pub enum Place {
+    Whole(&'static str),
+    /// A name that exists, by its directory if the flag is set.
+    Existing(Index, bool),
+    /// A name in a directory that exists or has existed.
+    Inside(Index, &'static str),
+}
+
+/// Reports of one group, optionally changed to match its current placement.
+#[derive(Clone, Debug)]
+pub struct Reports {
+    pub fitted: bool,
+    pub report: GroupReport,
+}
+
+/// A receipt for some reported chunk.
+#[derive(Clone, Debug)]
+pub struct ReportedChunk {
+    pub chunk: Index,
+    pub epoch: Option<u32>,
+    pub copy: Option<(u64, Option<u64>)>,
+    pub outcome: u8,
+}
+
+fn receipts() -> impl Strategy<Value = Vec<ReportedChunk>> {
+    let epoch = prop_oneof![9 => Just(None), 1 => (1_u32..4).prop_map(Some)];
+    let copy = prop::option::weighted(0.8, (1..=NODES + 1, prop::option::of(1..=NODES)));
+    let one = (any::<Index>(), epoch, copy, 0_u8..10);
+    vec(one.prop_map(|(chunk, epoch, copy, outcome)| ReportedChunk { chunk, epoch, copy, outcome }), 0..4)
+}
+
+fn placement() -> impl Strategy<Value = Vec<NodeId>> {
+    let sound = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 2..=3).prop_shuffle();
+    prop_oneof![9 => sound, 1 => vec(1..=NODES + 1, 0..4)].prop_map(|nodes| ids(&nodes))
+}
+
+/// Random reports of one group. They have few distinct epochs and checksums, so that chunks are reported repeatedly,
+/// and often whole runs, so that files become complete.
+fn reports() -> impl Strategy<Value = Vec<Reports>> {
+    let holders = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 1..=3);
+    let length = prop_oneof![8 => Just(CHUNK), 1 => Just(9_u32), 1 => Just(8), 1 => Just(0)];
+    let other = prop::bool::weighted(0.1);
+    let parts = (0_u32..3, 1_u32..3, 0_u32..4, 1_u32..4, length, other, holders, prop::bool::weighted(0.8));
+    let one = parts.prop_map(|(group, epoch, first, count, last, other, holders, fitted)| {
+        let slots = first..first + count;
+        let length = |slot| if slot + 1 == first + count { last } else { CHUNK };
+        let told = |slot| chunk(group * 16 + slot, length(slot), u8::from(other), &holders);
+        Reports { fitted, report: report(group, epoch, slots.map(told).collect()) }
+    });
+    vec(one, 0..3)
+}
+
+fn place() -> BoxedStrategy<Place> {
+    let inside = (any::<Index>(), prop::sample::select(&["a", "b", "f/g"][..]));
+    prop_oneof![
+        5 => prop::sample::select(&PLACES[..]).prop_map(Place::Whole),
+        2 => any::<(Index, bool)>().prop_map(|(name, is_relative)| Place::Existing(name, is_relative)),
+        2 => inside.prop_map(|(directory, name)| Place::Inside(directory, name)),
+    ]
+    .boxed()
+}
+
+/// Returns mostly names that exist.
+fn source() -> BoxedStrategy<Place> {
+    prop_oneof![1 => place(), 3 => any::<(Index, bool)>()
+        .prop_map(|(name, is_relative)| Place::Existing(name, is_relative))]
+    .boxed()
+}
+
+fn expectation() -> BoxedStrategy<Expectation> {
+    prop_oneof![
+        1 => Just(Expectation::Absent),
+        4 => Just(Expectation::Any),
+        4 => Just(Expectation::Current),
+        1 => any::<Index>().prop_map(Expectation::Revision),
+    ]
+    .boxed()
+}
+
+fn change() -> impl Strategy<Value = Change> {
+    let base = prop::option::weighted(0.4, any::<Index>());
+    prop_oneof![
+        4 => (prop::option::weighted(0.9, place()), base.clone()).prop_map(|(place, base)| Change::New { place, base }),
+        2 => source().prop_map(Change::Append),
+        4 => any::<(Index, bool)>().prop_map(|(file, keeps_size)| Change::InPlace { file, keeps_size }),
+        2 => (any::<Index>(), base).prop_map(|(file, base)| Change::Replace { file, base }),
+        3 => any::<Index>().prop_map(|base| Change::Merge { base }),
+    ]
+}
+
+/// Returns the steps of uploads, and of the copies of their chunks.
+fn blob_step() -> impl Strategy<Value = Step> {
+    let name = 0..NAMES.len();
+    let target =
+        prop::sample::select(vec![UploadTarget::Create as fn(_) -> _, UploadTarget::Replace, UploadTarget::Append]);
+    prop_oneof![
+        4 => (0_u8..4, name.clone(), any::<(bool, bool)>(), target.clone(), placement())
+            .prop_map(|(nonce, name, (empty, sized), target, nodes)| Step::Create { nonce, name, empty, sized, target, nodes }),
+        2 => (0_u8..4, name.clone(), prop::bool::weighted(0.8), target)
+            .prop_map(|(nonce, name, sized, target)| Step::Resume { nonce, name, sized, target }),
+        6 => (0_u8..4, 0_u32..3, 0_u32..3, placement(), reports()).prop_map(|(nonce, group, raise, nodes, reports)| {
+            Step::Allocate { nonce, group, raise, nodes, reports }
+        }),
+        6 => (0_u8..4, prop::bool::weighted(0.9), 0_u64..400_000, expectation(), reports())
+            .prop_map(|(nonce, complete, size, expect, reports)| Step::Commit { nonce, complete, size, expect, reports }),
+        1 => Just(Step::Reserve),
+        4 => (0_u8..4, name, expectation(), placement(), reports()).prop_map(|(nonce, name, expect, nodes, reports)| {
+            Step::Store { nonce, name, expect, nodes, chunk: reports.into_iter().next() }
+        }),
+        3 => (0_u8..4, reports()).prop_map(|(nonce, reports)| Step::Late { nonce, reports }),
+        4 => (1..=NODES, receipts()).prop_map(|(reporter, told)| Step::Receipts { reporter, told }),
+    ]
+}
+
+/// Returns the steps of files and their names.
+fn file_step() -> impl Strategy<Value = Step> {
+    let pieces = vec((1_u64..60, prop::option::weighted(0.7, prop::bool::weighted(0.2))), 0..4);
+    let prefix = prop::sample::select(&["", "a", "a/", "a/b", "b", "e/"][..]);
+    prop_oneof![
+        14 => (change(), pieces, expectation())
+            .prop_map(|(change, pieces, expect)| Step::Change { change, pieces, expect }),
+        4 => (source(), prop::option::weighted(0.2, any::<Index>()))
+            .prop_map(|(place, expected)| Step::Delete { place, expected }),
+        1 => vec(source(), 0..4).prop_map(|places| Step::DeleteMany { places }),
+        3 => (source(), place(), any::<bool>()).prop_map(|(from, to, replaces)| Step::Move { from, to, replaces }),
+        4 => (any::<Index>(), place(), any::<bool>())
+            .prop_map(|(inode, place, replaces)| Step::Link { inode, place, replaces }),
+        2 => any::<Index>().prop_map(|item| Step::Restore { item }),
+        2 => (prefix, any::<bool>()).prop_map(|(prefix, whole_name)| Step::Purge { prefix, whole_name }),
+        2 => (place(), any::<bool>()).prop_map(|(place, is_exclusive)| Step::MakeDirectory { place, is_exclusive }),
+        2 => (source(), any::<bool>()).prop_map(|(place, when_empty)| Step::RemoveDirectory { place, when_empty }),
+    ]
+}
+
+/// Returns histories of these lengths. Some are mostly about blobs, and the others mostly about files.
+pub fn histories(lengths: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Step>> {
+    let step = |blobs, files| {
+        let seconds = prop::sample::select(&[1, 59, 60, 300, 600, 900, 12 * 3600, 24 * 3600][..]);
+        prop_oneof![
+            blobs => blob_step().boxed(),
+            files => file_step().boxed(),
+            2 => (any::<bool>(), prop::bool::weighted(0.2))
+                .prop_map(|(is_deleted, is_short)| Step::Reclaim { is_deleted, is_short }),
+            3 => any::<Index>().prop_map(|step| Step::Again { step }),
+            2 => seconds.prop_map(|seconds| Step::Wait { seconds }),
+        ]
+    };
+    prop_oneof![vec(step(30, 12), lengths.clone()), vec(step(3, 30), lengths)]
+}

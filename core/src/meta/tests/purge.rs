@@ -1,0 +1,150 @@
+//! Users end the grace period of what is in the trash.
+
+use super::edit::with_file;
+use super::*;
+use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, NAME_BYTES_MAX, PURGE_DELAY_MS};
+
+#[test]
+fn a_purged_file_is_freed_a_minute_after_its_removal() {
+    let (mut machine, file) = with_file();
+    machine.wait(5_000);
+    machine.remove("a");
+    machine.wait(10_000);
+    assert_eq!(machine.purge("a"), Purged { files: 1, bytes: 100, more: false });
+    assert_eq!((machine.trash(), machine.link(file.inode, "a")), (vec![], Err(Refusal::NotFound)));
+    assert_eq!(machine.purge("a"), Purged::default());
+    machine.wait(PURGE_DELAY_MS - 10_001);
+    machine.reclaim_all();
+    assert!(machine.origins(&file).is_ok(), "a mount may still have it open");
+    machine.wait(1);
+    assert_eq!(machine.origins(&file), Err(Refusal::NotFound));
+    assert_eq!(machine.locate_in(file.inode, file.blob.unwrap()), Err(Refusal::NotFound));
+    assert_eq!(machine.apply(ReclaimSpace::default()), Ok(true));
+    let totals = counters(&machine.state).unwrap();
+    assert_eq!((totals.removed_bytes, totals.freed_bytes, totals.purged_before), (0, 100, 1));
+}
+
+#[test]
+fn a_file_that_was_removed_earlier_can_be_purged_after_a_later_one() {
+    let mut machine = Machine::checked();
+    for text in ["early", "late"] {
+        machine.upload(text, 1);
+        machine.remove(text);
+        machine.wait(PURGE_DELAY_MS);
+    }
+    for (text, left) in [("late", 1), ("early", 0)] {
+        machine.purge(text);
+        machine.reclaim_all();
+        assert_eq!(machine.rows_of(BLOBS.number()), left);
+    }
+}
+
+#[test]
+fn a_purge_selects_by_prefix_or_by_whole_name() {
+    let mut machine = Machine::checked();
+    machine.make_directory(1, "d").unwrap();
+    for text in ["a", "a", "ab", "d/e", "d0"] {
+        machine.upload(text, 1);
+        machine.remove(text);
+    }
+    machine.remove_directory(2, "d", false).unwrap();
+    let live = machine.upload("a", 1);
+    assert_eq!(machine.once(Purge { prefix: "a".to_owned(), whole_name: true }).unwrap().files, 2);
+    assert_eq!(machine.purge("d/").files, 1, "directories do not count");
+    assert_eq!(machine.trash(), ["ab deleted", "d0 deleted"]);
+    assert_eq!(machine.purge("").files, 2);
+    let too_long = Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2), whole_name: false };
+    assert_eq!(machine.once(too_long), Err(Refusal::Malformed));
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    assert_eq!((machine.stat("a"), machine.rows_of(INODES.number())), (Ok(live), 2));
+}
+
+#[test]
+fn a_purged_file_takes_its_displaced_and_overwritten_versions_along() {
+    let (mut machine, file) = with_file();
+    let file = machine.send(rewrite(&file, 50)).unwrap();
+    let file = machine.send(write(&file, 0..10)).unwrap();
+    machine.send(merge_of(&file, 0..20)).unwrap();
+    machine.remove("a");
+    assert_eq!(machine.purge("a"), Purged { files: 2, bytes: 150, more: false });
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    assert_eq!(machine.bytes_of(&[BLOBS.number(), TRASH.number()]), 0);
+}
+
+#[test]
+fn a_purge_leaves_what_other_names_and_files_use() {
+    let (mut machine, file) = with_file();
+    machine.link(file.inode, "link").unwrap();
+    let original = machine.upload("ab", 1);
+    let copied = machine.send(copy_of(&original, "copy", Expect::Absent)).unwrap();
+    let old = machine.upload("ac", 1);
+    let new = machine.send(rewrite(&old, 1)).unwrap();
+    machine.remove("a");
+    machine.remove("ab");
+    assert_eq!(machine.purge("a").files, 2);
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    let readable = [&file, &copied, &new, &original, &old].map(|file| machine.origins(file).is_ok());
+    assert_eq!((readable, machine.rows_of(BLOBS.number())), ([true, true, true, false, false], 3));
+}
+
+#[test]
+fn a_file_is_purged_with_its_last_name() {
+    let (mut machine, file) = with_file();
+    machine.link(file.inode, "b").unwrap();
+    machine.remove("a");
+    machine.remove("b");
+    let mut first = machine.clone();
+    assert_eq!((first.purge("a").files, first.trash()), (0, vec!["b deleted".to_owned()]));
+    assert_eq!((machine.purge("b").files, machine.trash()), (1, vec![]));
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    assert_eq!((machine.trash(), machine.link(file.inode, "a")), (vec![], Err(Refusal::NotFound)));
+    machine.wait(delete_grace_ms());
+    machine.reclaim_all();
+    assert_eq!(machine.bytes_of(&[BLOBS.number(), TRASH.number()]), 0);
+}
+
+#[test]
+fn many_files_are_purged_in_pages() {
+    let page = FREED_VERSIONS_PER_ENTRY_MAX as u64;
+    for (count, expected) in [(page, vec![(page, false)]), (2 * page + 1, vec![(page, true), (page, true), (1, false)])]
+    {
+        let mut machine = Machine::with_nodes(3);
+        for number in 0..count {
+            machine.upload(&format!("d/{number}"), 0);
+            machine.remove(&format!("d/{number}"));
+        }
+        for expected in expected {
+            let Purged { files, more, .. } = machine.purge("d/");
+            assert_eq!((files, more), expected);
+        }
+        machine.wait(PURGE_DELAY_MS);
+        machine.reclaim_all();
+        assert_eq!(machine.rows_of(INODES.number()), 1);
+        consistency::check(&machine.state);
+    }
+}
+
+#[test]
+fn a_page_of_files_is_purged_with_all_their_displaced_versions() {
+    let mut machine = Machine::with_nodes(3);
+    for number in 0..FREED_VERSIONS_PER_ENTRY_MAX {
+        let file = machine.upload(&number.to_string(), 1);
+        for _ in 0..2 {
+            machine.send(merge_of(&file, 0..1)).unwrap();
+        }
+        machine.remove(&number.to_string());
+    }
+    let (mut files, mut more) = (0, true);
+    while more {
+        let purged = machine.purge("");
+        (files, more) = (files + purged.files, purged.more);
+    }
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    assert_eq!((files, machine.rows_of(BLOBS.number())), (FREED_VERSIONS_PER_ENTRY_MAX as u64, 0));
+    consistency::check(&machine.state);
+}

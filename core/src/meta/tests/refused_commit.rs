@@ -1,0 +1,88 @@
+//! Commits whose fields do not fit together. [`Machine::execute`] checks that a refusal changes nothing.
+
+use super::edit::with_file;
+use super::*;
+use crate::limit::EDITED_FILE_BYTES_MAX;
+
+fn range(offset: u64, length: u64, is_hole: bool) -> EditedRange {
+    EditedRange { span: crate::range::FileSpan { offset, length }, is_hole }
+}
+
+fn of_type(text: &str, file_type: FileType, size: u64) -> CheckedCommit {
+    let new = FileAttributes { file_type, ..START.into() }.into();
+    Commit::whole(CommitTarget::Path(path(text), new), Expect::Absent, size)
+}
+
+#[test]
+fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
+    let (mut machine, file) = with_file();
+    let other = machine.upload("b", 1);
+    let (good, merge, base) = (write(&file, 10..20), merge_of(&file, 10..20), Some(file.revision()));
+    let (named, unnamed) = (whole("a", Expect::Any, 10).target, nameless(10).target);
+    let with = |ranges: &[EditedRange]| Commit { ranges: ranges.to_vec(), ..good.clone() };
+    let fifo = CommitTarget::Nameless(FileAttributes { file_type: FileType::Fifo, ..START.into() }.into());
+    let attributes = AttributeChange { modified: Some(file_time(1)), ..AttributeChange::default() };
+    let upload = Some(machine.stage_bytes(10));
+    for (why, commit) in [
+        ("a range beyond the size", Commit { size: 19, ..good.clone() }),
+        ("a hole beyond the size", with(&[range(0, 10, false), range(99, 2, true)])),
+        ("overlapping ranges", with(&[range(10, 5, false), range(14, 5, false)])),
+        ("ranges out of order", with(&[range(20, 5, false), range(10, 5, false)])),
+        ("an empty range", with(&[range(10, 10, false), range(30, 0, true)])),
+        ("an overflow", with(&[range(0, 10, false), range(50, u64::MAX, true)])),
+        ("more bytes than were uploaded", with(&[range(10, 11, false)])),
+        ("fewer bytes than were uploaded", with(&[range(10, 9, false)])),
+        ("an upload without ranges", with(&[])),
+        ("an edit in place with a base", Commit { base, ..good.clone() }),
+        ("an edit in place of a path", Commit { target: named.clone(), ..good.clone() }),
+        ("an edit in place of a new file", Commit { target: unnamed.clone(), expect: Expect::Any, ..good.clone() }),
+        ("an inode that must be absent", Commit { expect: Expect::Absent, ..good.clone() }),
+        ("a new file with a revision", Commit { expect: good.expect, ..nameless(10) }),
+        ("an append with a base", Commit { base, ..append("a", 10) }),
+        ("an append with a gap", Commit { ranges: vec![range(1, 10, false)], ..append("a", 11) }),
+        ("an append without a name", Commit { target: unnamed, ..append("a", 10) }),
+        ("a merge without a base", Commit { base: None, ..merge.clone() }),
+        ("a merge of another file", Commit { base: Some(other.revision()), ..merge.clone() }),
+        ("a merge of a path", Commit { target: named, ..merge.clone() }),
+        ("a merge with an expectation", Commit { expect: good.expect, ..merge.clone() }),
+        ("a merge with attributes", Commit { attributes, ..merge.clone() }),
+        ("a merge that cuts", Commit { size: 99, ..merge.clone() }),
+        ("a merge that extends", Commit { size: 101, ..merge }),
+        ("a socket with bytes", of_type("c", FileType::Socket, 10)),
+        ("a nameless pipe with bytes", Commit { target: fifo, ..nameless(10) }),
+    ] {
+        assert_eq!(machine.once(commit.with_upload(upload.clone())), Err(Refusal::InconsistentCommit), "{why}");
+    }
+    assert_eq!(machine.once(good.clone()), Err(Refusal::InconsistentCommit), "ranges without an upload");
+    assert_eq!(machine.stat("a"), Ok(file));
+    let commit = Commit { expect: Expect::Any, ..good }.with_upload(upload);
+    assert!(machine.once(commit.clone()).is_ok());
+    assert_eq!(machine.once(commit), Err(Refusal::UploadGone), "only one commit can use an upload");
+}
+
+#[test]
+fn no_file_grows_beyond_the_limit() {
+    let (mut machine, file) = with_file();
+    let extend = |size| Commit { size, ..write(&file, 0..0) };
+    assert_eq!(machine.send(extend(EDITED_FILE_BYTES_MAX + 1)), Err(Refusal::TooLarge));
+    assert_eq!(machine.send(extend(EDITED_FILE_BYTES_MAX)).unwrap().stored_bytes, 100);
+    assert_eq!(machine.send(append("a", 1)), Err(Refusal::TooLarge));
+}
+
+#[test]
+fn only_regular_files_can_be_edited() {
+    let (mut machine, file) = with_file();
+    let link = machine.send(of_type("d/link", FileType::Symlink, 5)).unwrap();
+    let device = machine.send(of_type("d/null", FileType::CharacterDevice(259), 0)).unwrap();
+    assert_eq!(machine.stat("d/null").unwrap().attributes.file_type, FileType::CharacterDevice(259));
+    let to = |inode| Commit { target: CommitTarget::Inode(inode), expect: Expect::Any, ..write(&file, 0..1) };
+    for inode in [link.inode, device.inode, machine.inode("d"), InodeId::ROOT] {
+        assert_eq!(machine.send(to(inode)), Err(Refusal::NotRegularFile));
+        let request = CreateBlob { target: UploadTarget::Inode(inode), ..create_request(1, "a") };
+        assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::NotRegularFile));
+    }
+    assert_eq!(machine.send(append("d/link", 1)), Err(Refusal::NotRegularFile));
+    assert_eq!(machine.send(to(InodeId(99))), Err(Refusal::NotFound));
+    let base = Some(Revision { inode: machine.inode("d"), commit: file.commit });
+    assert_eq!(machine.send(Commit { base, ..whole("copy", Expect::Any, 0) }), Err(Refusal::NotFound));
+}

@@ -1,0 +1,60 @@
+//! Reads and changes the attributes of files and directories.
+
+use super::path;
+use crate::id::Revision;
+use crate::meta::inode::{description, inodes, version};
+use crate::meta::record::InodeBody;
+use crate::meta::state::Transaction;
+use crate::meta::table::{MetadataError, StateReader};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{FileInfo, FileTarget, ListEntry, SetAttributes};
+
+/// Returns the file or directory that a request names, if there is one.
+///
+/// # Errors
+/// [`Refusal::DirectoryGone`]. Also fails if the state cannot be read.
+pub fn find_entry(view: &dyn StateReader, target: &FileTarget) -> Result<Option<ListEntry>, MetadataError> {
+    if let FileTarget::Revision(revision) = target {
+        return Ok(find_revision(view, *revision)?.map(ListEntry::File));
+    }
+    match path::resolve(view, None, target) {
+        Ok((id, name, record)) => Ok(Some(description::entry(id, name, record))),
+        Err(MetadataError::Refused(Refusal::NotFound)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the metadata of a file.
+///
+/// # Errors
+/// [`Refusal::NotFound`] if there is no such file.
+pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, MetadataError> {
+    if let Some(ListEntry::File(info)) = find_entry(view, target)? { Ok(info) } else { Err(Refusal::NotFound.into()) }
+}
+
+/// Only the last revision of a version has a known size.
+fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<FileInfo>, MetadataError> {
+    if let Some(ListEntry::File(info)) = find_entry(view, &FileTarget::Inode(revision.inode))?
+        && info.revision() == revision
+    {
+        return Ok(Some(info));
+    }
+    let Some(old) = version::find_old(view, None, revision)?.filter(|old| old.version.commit == revision.commit) else {
+        return Ok(None);
+    };
+    let name = description::name_of_old(view, revision.inode, &old)?;
+    Ok(Some(description::of_version(revision.inode, name, (&old.version, old.redundancy), old.attributes)))
+}
+
+/// Changes the attributes of a file or directory.
+pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntry, MetadataError> {
+    let (id, name, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
+    record.extended = record.extended.changed(request.extended.as_ref())?;
+    record.attributes = request.change.apply(record.attributes);
+    if let InodeBody::Directory(state) = &mut record.body {
+        state.is_kept = true;
+    }
+    record.touch(tx.request.time);
+    inodes::put(tx, id, &record)?;
+    Ok(description::entry(id, name, record))
+}

@@ -1,0 +1,158 @@
+//! Lists and purges what is in the trash, by its names.
+
+use crate::id::CommitNumber;
+use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX};
+use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::inode::{description, inodes, trash};
+use crate::meta::record::{
+    InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord, VersionId,
+};
+use crate::meta::state::{INODES, OLD_VERSIONS, REMOVED, TRASH, Transaction};
+use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
+use crate::refusal::Refusal;
+use crate::time::{ClusterTime, whole_milliseconds};
+use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted, ListEntry, Purge, Purged};
+use std::cmp::Reverse;
+
+/// Returns true if an inode has a name, or can get one again.
+pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
+    !matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Purged || grace.is_over(key))
+}
+
+/// The items of the trash whose names have a prefix, in the order of their names.
+struct RemovedNames<'p> {
+    rows: RowScan<(String, Reverse<u64>), ClusterTime>,
+    prefix: &'p str,
+    whole_name: bool,
+}
+
+impl<'p> RemovedNames<'p> {
+    fn new(prefix: &'p str, whole_name: bool, after: Option<&[u8]>) -> RemovedNames<'p> {
+        RemovedNames {
+            rows: REMOVED.range((prefix.to_owned(), Reverse(u64::MAX))..).after(after).scan(),
+            prefix,
+            whole_name,
+        }
+    }
+
+    fn next(&mut self, view: &dyn StateReader) -> Result<Option<(String, TrashKey)>, StateError> {
+        let fits = |name: &str| if self.whole_name { name == self.prefix } else { name.starts_with(self.prefix) };
+        let row = self.rows.next(view)?.filter(|((name, _), _)| fits(name));
+        Ok(row.map(|((name, Reverse(number)), at)| (name, TrashKey { retention: Retention::Grace, at, number })))
+    }
+}
+
+/// Returns one page of what can be restored at the cluster time `now`.
+pub fn list_deleted(
+    view: &dyn StateReader,
+    now: ClusterTime,
+    request: &ListDeleted,
+) -> Result<DeletedPage, StateError> {
+    let mut page = DeletedPage { files: Vec::new(), next: None };
+    if request.prefix.len() > NAME_BYTES_MAX + 1 {
+        return Ok(page);
+    }
+    let grace = RemovalGrace::read(view, now)?;
+    let mut room = PageBudget::new(request.limit);
+    let (mut expired, mut last) = (0, None);
+    let mut names = RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
+    while let Some((name, key)) = names.next(view)? {
+        // Earlier removals of the same name have expired too.
+        if request.whole_name && grace.is_over(key) {
+            break;
+        }
+        let found = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
+        let has_room = if let Some(found) = &found {
+            room.take(found.entry.bytes())
+        } else {
+            // A page passes over a limited number of such rows, so that it never takes long.
+            expired += 1;
+            expired <= LIST_PAGE_MAX
+        };
+        if !has_room {
+            page.next = last;
+            break;
+        }
+        page.files.extend(found);
+        last = Some(REMOVED.encode(&(name, Reverse(key.number))));
+    }
+    Ok(page)
+}
+
+/// Describes an item of the trash. Returns `None` for a name whose file has been purged under another name.
+fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Result<Option<DeletedFile>, StateError> {
+    let TrashRecord { item, origin } = TRASH.referred(view, key)?;
+    let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
+    let entry = match item {
+        TrashItem::Entry(target) => match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
+            Some(record) => description::entry(target.inode(), name, record),
+            None => return Ok(None),
+        },
+        TrashItem::Version(VersionId { inode, created }) => {
+            let old = OLD_VERSIONS.referred(view, (inode, created))?;
+            ListEntry::File(description::of_version(inode, name, (&old.version, old.redundancy), old.attributes))
+        }
+    };
+    let (removed_ms, left_ms) = (whole_milliseconds(grace.age(key.at)), whole_milliseconds(grace.left(key)));
+    Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms }))
+}
+
+/// Ends the grace period of some of the items with these names.
+pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, MetadataError> {
+    if request.prefix.len() > NAME_BYTES_MAX + 1 {
+        return Err(Refusal::Malformed.into());
+    }
+    let (mut purged, mut room) = (Purged::default(), FREED_VERSIONS_PER_ENTRY_MAX);
+    let (mut names, mut keys) = (RemovedNames::new(&request.prefix, request.whole_name, None), Vec::new());
+    while let Some((_, key)) = names.next(&tx.state)? {
+        purged.more = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
+        if purged.more {
+            break;
+        }
+        keys.push(key);
+    }
+    for key in keys {
+        if room == 0 {
+            return Ok(Purged { more: true, ..purged });
+        }
+        purge_item(tx, key, &mut purged, &mut room)?;
+    }
+    Ok(purged)
+}
+
+/// Purges an item. A file takes along what edits have displaced, which may use the same blobs. `room` is reduced by the number of
+/// its old versions. Those beyond [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
+fn purge_item(
+    tx: &mut Transaction<'_>,
+    key: TrashKey,
+    purged: &mut Purged,
+    room: &mut usize,
+) -> Result<(), MetadataError> {
+    let (item, new) = (trash::take(tx, key)?, TrashKey { retention: Retention::Purged, ..key });
+    let size = match item.item {
+        TrashItem::Version(VersionId { inode, created }) => {
+            let old = OldVersion { trash: new, ..OLD_VERSIONS.referred(&tx.state, (inode, created))? };
+            tx.put(OLD_VERSIONS, (inode, created), &old);
+            Some(old.version.size).filter(|_| item.origin.is_some())
+        }
+        TrashItem::Entry(target) => {
+            let id = target.inode();
+            let Some(record) = tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key)) else {
+                return Ok(());
+            };
+            let size = record.version().map(|version| version.size);
+            inodes::put(tx, id, &InodeRecord { place: InodePlace::Trash(new), ..record })?;
+            let versions = OLD_VERSIONS.range((id, CommitNumber(0))..=(id, CommitNumber(u64::MAX)));
+            let versions = versions.rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
+            *room = room.saturating_sub(versions.len());
+            for (_, old) in versions.into_iter().filter(|(_, old)| old.trash.retention == Retention::Brief) {
+                purge_item(tx, old.trash, purged, room)?;
+            }
+            size
+        }
+    };
+    trash::put(tx, new, &item);
+    purged.files += u64::from(size.is_some());
+    purged.bytes = purged.bytes.saturating_add(size.unwrap_or(0));
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! Creates and removes directories for users. Such a directory stays when it is empty.
+
+use super::path::NameLookup;
+use super::{entries, path, removal};
+use crate::meta::inode::{description, inodes};
+use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
+use crate::meta::state::Transaction;
+use crate::meta::table::MetadataError;
+use crate::refusal::Refusal;
+use crate::wire::metadata::{
+    AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory,
+};
+
+/// Creates a directory. If it exists, only changes its attributes, unless the new ones have no permissions.
+pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<DirectoryInfo, MetadataError> {
+    let MakeDirectory { ref path, attributes, is_exclusive } = *request;
+    let (id, record) = match path::look(&tx.state, path)? {
+        NameLookup::Free(_) => {
+            let id = tx.draw_inode();
+            let first = entries::add(tx, path, EntryTarget::Directory(id), 0)?;
+            (id, inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true))
+        }
+        NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
+            let (mut record, state) = inodes::referred_directory(&tx.state, id)?;
+            if !state.is_kept || attributes.mode.is_some() {
+                let FileAttributes { modified, accessed, mode, owner, .. } = attributes;
+                record.attributes =
+                    AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false }
+                        .apply(record.attributes);
+                record.body = InodeBody::Directory(DirectoryState { is_kept: true, ..state });
+                record.touch(tx.request.time);
+            }
+            (id, record)
+        }
+        NameLookup::Found(..) => return Err(Refusal::NameExists.into()),
+        NameLookup::BelowFile => return Err(Refusal::NameConflict.into()),
+    };
+    inodes::put(tx, id, &record)?;
+    Ok(description::directory(id, path.name.clone(), record)?)
+}
+
+/// Removes an empty directory. With `when_empty`, a directory with entries is removed later, with its last entry.
+pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(), MetadataError> {
+    let (link, target @ EntryTarget::Directory(id)) = path::existing(&tx.state, &request.path, request.expected)?
+    else {
+        return Err(Refusal::NotFound.into());
+    };
+    let (record, state) = inodes::referred_directory(&tx.state, id)?;
+    if state.entries > 0 && request.when_empty {
+        let body = InodeBody::Directory(DirectoryState { is_kept: false, ..state });
+        return Ok(inodes::put(tx, id, &InodeRecord { body, ..record })?);
+    }
+    removal::unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
+    removal::prune(tx, link.directory)
+}

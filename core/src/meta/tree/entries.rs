@@ -1,0 +1,95 @@
+//! Adds and removes the entries of directories. Each change sets the times of the directory.
+//!
+//! Names are stored component by component, so moving a directory changes nothing below it. Each directory has an upper bound for
+//! the length of the names below it, which shows whether a move could make one too long.
+
+use super::path;
+use crate::id::InodeId;
+use crate::limit::NAME_BYTES_MAX;
+use crate::meta::inode::inodes;
+use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
+use crate::meta::state::{ENTRIES, INODES, Transaction};
+use crate::meta::table::{MetadataError, StateError};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{FilePath, Parents};
+
+/// Adds an entry, and returns where it is. The caller has checked that the name is free, and writes the inode. `longest` is the
+/// length of the longest path below the new entry, in bytes.
+pub fn add(
+    tx: &mut Transaction<'_>,
+    path: &FilePath,
+    target: EntryTarget,
+    longest: u16,
+) -> Result<Link, MetadataError> {
+    let (mut components, mut directory) = (path.name.components(), path.start);
+    components.next_back();
+    for component in components {
+        directory = match path::directory_in(&tx.state, directory, component)? {
+            Some(inner) => inner,
+            None if path.parents == Parents::Existing => return Err(Refusal::DirectoryGone.into()),
+            None => {
+                let (inner, first) = (tx.draw_inode(), Link { directory, component: component.to_owned() });
+                insert(tx, &first, EntryTarget::Directory(inner), 0, path.parents)?;
+                let (place, now) = (InodePlace::Linked { first, count: 1 }, tx.request.time);
+                inodes::put(tx, inner, &inodes::new_directory(place, now.into(), now, false))?;
+                inner
+            }
+        };
+    }
+    let link = Link { directory, component: path.name.base().to_owned() };
+    insert(tx, &link, target, longest, path.parents)?;
+    Ok(link)
+}
+
+fn insert(
+    tx: &mut Transaction<'_>,
+    link: &Link,
+    target: EntryTarget,
+    longest: u16,
+    parents: Parents,
+) -> Result<(), MetadataError> {
+    let is_directory = matches!(target, EntryTarget::Directory(_));
+    tx.put(ENTRIES, path::entry_key(link.directory, &link.component, is_directory), &target);
+    count(tx, link.directory, (1, is_directory.into()), parents)?;
+    let (mut next, mut below) = (Some(link.clone()), usize::from(longest));
+    while let Some(Link { directory, component }) = next {
+        below += component.len() + usize::from(below > 0);
+        let longest = u16::try_from(below).ok().filter(|_| below <= NAME_BYTES_MAX).ok_or(Refusal::NameTooLong)?;
+        let (record, state) = inodes::referred_directory(&tx.state, directory)?;
+        if state.longest >= longest {
+            break;
+        }
+        next = record.first_link().cloned();
+        inodes::put(
+            tx,
+            directory,
+            &InodeRecord { body: InodeBody::Directory(DirectoryState { longest, ..state }), ..record },
+        )?;
+    }
+    Ok(())
+}
+
+/// Removes an entry. The caller writes its inode.
+pub fn remove(tx: &mut Transaction<'_>, link: &Link, target: EntryTarget, parents: Parents) -> Result<(), StateError> {
+    let is_directory = matches!(target, EntryTarget::Directory(_));
+    tx.delete(ENTRIES, path::entry_key(link.directory, &link.component, is_directory));
+    count(tx, link.directory, (-1, -i64::from(is_directory)), parents)
+}
+
+/// Changes the numbers of entries and of subdirectories of a directory.
+fn count(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    (entries, subdirectories): (i64, i64),
+    parents: Parents,
+) -> Result<(), StateError> {
+    let (mut record, state) = inodes::referred_directory(&tx.state, directory)?;
+    let changed =
+        state.entries.checked_add_signed(entries).zip(state.subdirectories.checked_add_signed(subdirectories));
+    let (entries, subdirectories) = changed.ok_or_else(|| INODES.damaged(directory))?;
+    let is_kept = state.is_kept || parents == Parents::Existing;
+    record.body = InodeBody::Directory(DirectoryState { entries, subdirectories, is_kept, ..state });
+    record.touch(tx.request.time);
+    record.attributes.modified = record.changed;
+    inodes::put(tx, directory, &record)
+}

@@ -1,0 +1,46 @@
+//! Lists one level of the directory tree. The files below a listed directory are not read.
+
+use super::{listing, path};
+use crate::limit::NAME_BYTES_MAX;
+use crate::meta::table::{MetadataError, PageBudget, StateReader};
+use crate::wire::metadata::{EntryPage, ListLevel};
+use std::ops::Bound;
+
+/// Returns one page of the files and directories in one directory. The requested prefix is the path of the directory,
+/// and can also contain the beginning of the names to list.
+///
+/// # Errors
+/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be read.
+pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPage, MetadataError> {
+    path::check_start(view, request.start)?;
+    let mut page = EntryPage { entries: Vec::new(), more: false };
+    if request.prefix.len() > NAME_BYTES_MAX {
+        return Ok(page);
+    }
+    let (path, beginning) = request.prefix.split_at(request.prefix.rfind('/').map_or(0, |slash| slash + 1));
+    let Some(directory) = path::directory_at(view, request.start, path)? else { return Ok(page) };
+    let Some(start) = start(path, request) else { return Ok(page) };
+    let mut room = PageBudget::new(request.limit);
+    let mut entries = path::entries_from(directory, start);
+    while let Some(((_, component), target)) = entries.next(view)? {
+        if !component.starts_with(beginning) {
+            break;
+        }
+        let entry = listing::entry_at(view, &format!("{path}{component}"), target.inode())?;
+        if !room.take(entry.bytes()) {
+            page.more = true;
+            break;
+        }
+        page.entries.push(entry);
+    }
+    Ok(page)
+}
+
+/// Returns the name at which the page starts, or `None` if `request.after` comes after all names in this
+/// directory.
+fn start(path: &str, request: &ListLevel) -> Option<Bound<String>> {
+    match request.after.as_ref().filter(|after| **after >= request.prefix) {
+        Some(after) => Some(Bound::Excluded(after.strip_prefix(path)?.to_owned())),
+        None => Some(Bound::Included(request.prefix[path.len()..].to_owned())),
+    }
+}

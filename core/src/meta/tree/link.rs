@@ -1,0 +1,78 @@
+//! Gives an existing inode a name: a hard link, or the return of a file or directory from the trash.
+
+use super::path::NameLookup;
+use super::{deleted, entries, path, removal};
+use crate::limit::LINKS_MAX;
+use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::inode::{description, inodes, trash};
+use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Link, Retention, TrashItem, TrashKey};
+use crate::meta::state::{LINKS, REMOVED, TRASH, Transaction};
+use crate::meta::table::{MetadataError, StateError};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{ListEntry, MakeLink, Parents, RemovalReason};
+use std::cmp::Reverse;
+
+/// Number of the latest removals of a name among which a restored one is looked for.
+const REMOVALS_SEARCHED: usize = 16;
+
+/// Adds a name to an inode.
+pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, MetadataError> {
+    let MakeLink { inode: id, ref path, replaces } = *request;
+    let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
+    let mut record =
+        inodes::get(&tx.state, id)?.filter(|record| deleted::can_link(record, &grace)).ok_or(Refusal::NotFound)?;
+    let directory = record.directory();
+    if directory.is_some() && record.links() > 0 {
+        return Err(Refusal::LinkToDirectory.into());
+    }
+    let target = if directory.is_some() { EntryTarget::Directory(id) } else { EntryTarget::File(id) };
+    match path::look(&tx.state, path)? {
+        NameLookup::Free(_) => {}
+        NameLookup::Found(_, present) if replaces && present == target => {
+            return Ok(description::entry(id, path.name.clone(), record));
+        }
+        NameLookup::Found(link, present @ EntryTarget::File(_)) if replaces && directory.is_none() => {
+            removal::unlink(tx, &link, present, RemovalReason::Replaced, path.parents)?;
+        }
+        NameLookup::Found(_, EntryTarget::Directory(_)) if directory.is_none() && path.parents == Parents::Implicit => {
+            return Err(Refusal::NameConflict.into());
+        }
+        NameLookup::Found(..) => return Err(Refusal::NameExists.into()),
+        NameLookup::BelowFile => return Err(Refusal::NameConflict.into()),
+    }
+    let link = entries::add(tx, path, target, 0)?;
+    // Other removed names of the file stay in the trash, so that they can be restored too.
+    let restored = match record.place {
+        InodePlace::Trash(key) if directory.is_some() => Some(key),
+        InodePlace::Trash(key) => removal_of(tx, &link, target)?.or(Some(key)),
+        _ => removal_of(tx, &link, target)?,
+    };
+    restored.map(|key| trash::take(tx, key)).transpose()?;
+    record.place = match record.place {
+        InodePlace::Linked { count: LINKS_MAX.., .. } => return Err(Refusal::TooManyLinks.into()),
+        InodePlace::Linked { first, count } => {
+            tx.put(LINKS, (id, link.directory, link.component), &());
+            InodePlace::Linked { first, count: count + 1 }
+        }
+        _ => InodePlace::Linked { first: link, count: 1 },
+    };
+    if let Some(state) = directory {
+        record.body = InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, ..state });
+    }
+    record.touch(tx.request.time);
+    inodes::put(tx, id, &record)?;
+    Ok(description::entry(id, path.name.clone(), record))
+}
+
+/// Returns the item of the trash that says that a file had this name.
+fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
+    let name = description::whole_name(&tx.state, link)?.to_string();
+    let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
+    for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
+        let key = TrashKey { retention: Retention::Grace, at, number };
+        if TRASH.referred(&tx.state, key)?.item == TrashItem::Entry(file) {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
+}

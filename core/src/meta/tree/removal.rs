@@ -1,0 +1,87 @@
+//! Removes names. Each goes to the trash, and the last name of an inode takes the inode with it.
+
+use super::{entries, path};
+use crate::id::InodeId;
+use crate::limit::DELETED_FILES_MAX;
+use crate::meta::inode::{description, inodes, trash};
+use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
+use crate::meta::state::{INODES, LINKS, Transaction};
+use crate::meta::table::MetadataError;
+use crate::refusal::Refusal;
+use crate::wire::metadata::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
+
+/// Removes one name of a file, and returns the metadata of the file afterwards.
+pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo, MetadataError> {
+    let (link, target @ EntryTarget::File(file)) = path::existing(&tx.state, &request.path, request.expected)? else {
+        return Err(Refusal::NotFound.into());
+    };
+    let record = unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
+    prune(tx, link.directory)?;
+    Ok(description::file(file, request.path.name.clone(), record)?)
+}
+
+/// Removes the names that still exist. Returns true for each of them.
+pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<Vec<bool>, MetadataError> {
+    if request.files.len() > DELETED_FILES_MAX {
+        return Err(Refusal::Malformed.into());
+    }
+    // These refusals come before any change.
+    let delete = |file| match delete(tx, file) {
+        Err(MetadataError::Refused(Refusal::NotFound | Refusal::DirectoryGone)) => Ok(false),
+        deleted => deleted.map(|_| true),
+    };
+    request.files.iter().map(delete).collect()
+}
+
+/// Moves a name to the trash, and returns its inode afterwards. A directory must be empty.
+pub fn unlink(
+    tx: &mut Transaction<'_>,
+    link: &Link,
+    target: EntryTarget,
+    reason: RemovalReason,
+    parents: Parents,
+) -> Result<InodeRecord, MetadataError> {
+    let (id, mut record) = (target.inode(), inodes::referred(&tx.state, target.inode())?);
+    if record.directory().is_some_and(|state| state.entries > 0) {
+        return Err(Refusal::DirectoryNotEmpty.into());
+    }
+    let origin =
+        TrashOrigin { name: description::whole_name(&tx.state, link)?, reason, operation: tx.request.operation };
+    let key = trash::add(tx, Retention::Grace, &TrashRecord { item: TrashItem::Entry(target), origin: Some(origin) });
+    entries::remove(tx, link, target, parents)?;
+    record.place = match record.place {
+        InodePlace::Linked { first, count: count @ 2.. } => {
+            // Another name becomes the first one, if that is removed.
+            let (first, listed) = if first == *link {
+                let next = LINKS.range((id, InodeId(0), String::new())..).keys(&tx.state, 1)?.pop();
+                let (_, directory, component) = next.filter(|next| next.0 == id).ok_or_else(|| INODES.damaged(id))?;
+                (Link { directory, component: component.clone() }, (id, directory, component))
+            } else {
+                (first, (id, link.directory, link.component.clone()))
+            };
+            tx.delete(LINKS, listed);
+            InodePlace::Linked { first, count: count - 1 }
+        }
+        _ => InodePlace::Trash(key),
+    };
+    record.touch(tx.request.time);
+    inodes::put(tx, id, &record)?;
+    Ok(record)
+}
+
+/// Removes a directory if it is empty and not kept, then its parent in the same way, and so on.
+pub fn prune(tx: &mut Transaction<'_>, mut directory: InodeId) -> Result<(), MetadataError> {
+    loop {
+        let (record, state) = inodes::referred_directory(&tx.state, directory)?;
+        let Some(link) = record.first_link().filter(|_| state.entries == 0 && !state.is_kept) else { return Ok(()) };
+        let (target, FileAttributes { mode, owner, .. }) = (EntryTarget::Directory(directory), record.attributes);
+        if mode.is_some() || owner.is_some() || state.redundancy.is_some() || !record.extended.0.is_empty() {
+            unlink(tx, link, target, RemovalReason::Deleted, Parents::Implicit)?;
+        } else {
+            // Restoring a file below it creates the same directory again.
+            entries::remove(tx, link, target, Parents::Implicit)?;
+            inodes::delete(tx, directory)?;
+        }
+        directory = link.directory;
+    }
+}

@@ -1,0 +1,4 @@
+//! Work that no client asks for: freeing space, and the recovery of the metadata.
+
+pub mod reclaim;
+pub mod recovery;

@@ -1,0 +1,146 @@
+//! The commit: the only request that gives bytes to a file. In one atomic step it can create a file, overwrite many ranges,
+//! make holes and change the size.
+//!
+//! | operation | upload | base | target | mode |
+//! |---|---|---|---|---|
+//! | upload | all bytes | none | path | `Replace` |
+//! | copy | none | the source | path | `Replace` |
+//! | append | the new bytes | none | path or inode | `Append` |
+//! | write, truncate | the written bytes | none | inode | `InPlace` |
+//! | `O_TRUNC` and write | the written bytes | none | inode | `Replace` |
+//! | merge | the bytes of small extents | what was read | inode | `Merge` |
+
+use super::{AttributeChange, FileAttributes, FileInfo, FilePath, UploadedBytes};
+use crate::id::{InodeId, Revision};
+use crate::range::FileSpan;
+use serde::{Deserialize, Serialize};
+
+/// Gives bytes to a file. `U` is the form of the upload, which the leader changes when it has checked the proofs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit<U = UploadedBytes> {
+    /// Has the bytes of those `ranges` that are not holes, one after the other. Absent if there are none.
+    pub upload: Option<U>,
+    /// Has the bytes outside of `ranges`, for `Replace` and `Merge`. Beyond its end, or without it, they are zero.
+    pub base: Option<Revision>,
+    /// The changed ranges, in file order and without overlaps. For `Append`, offsets count from the end of the file.
+    pub ranges: Vec<EditedRange>,
+    /// The size of the result in bytes. For `Append`, the number of added bytes. For `Merge`, the size of the base.
+    pub size: u64,
+    /// Changes the attributes of the file, whether it is new or not.
+    pub attributes: AttributeChange,
+    /// The file that gets the bytes.
+    pub target: CommitTarget,
+    /// What the target must be. Otherwise the commit is refused (compare-and-swap).
+    pub expect: Expect,
+    /// What happens to the bytes that the target has.
+    pub mode: CommitMode,
+}
+
+/// Consecutive bytes that a commit changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditedRange {
+    /// The position of the bytes in the file.
+    pub span: FileSpan,
+    /// True if the bytes become zero and take no space.
+    pub is_hole: bool,
+}
+
+/// The file that a commit gives bytes to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommitTarget {
+    /// A new inode, which takes the name from the file that has it. Other names of that file stay. Only an append goes to the
+    /// file that has the name.
+    Path(FilePath, NewInode),
+    /// This file, under whatever names it has by then, or in the trash.
+    Inode(InodeId),
+    /// A new inode without a name. It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS).
+    Nameless(NewInode),
+}
+
+/// The properties of a file that a commit creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewInode {
+    /// An id from [`ReserveInodes`]; absent if the cluster chooses one.
+    pub id: Option<InodeId>,
+    /// Without permissions or an owner, it gets those of the file that it replaces.
+    pub attributes: FileAttributes,
+    /// The number of copies. If absent, it is that of the upload or the directory, and at least that of the base.
+    pub replication: Option<u8>,
+}
+
+/// What the target of a commit must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expect {
+    /// Nothing has the name. Otherwise: [`NameExists`](crate::refusal::Refusal::NameExists).
+    Absent,
+    /// The last commit wins.
+    Any,
+    /// The target is this file, with these bytes. Otherwise: [`Replaced`](crate::refusal::Refusal::Replaced).
+    Revision(Revision),
+}
+
+/// What a commit does with the bytes that its target has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommitMode {
+    /// The target gets a new version, of the base and the ranges.
+    Replace,
+    /// The ranges cover the bytes of the file. The cost does not depend on its number of extents.
+    InPlace,
+    /// The uploaded bytes follow those that the file has at the commit.
+    Append,
+    /// The ranges have the same bytes as the base, in fewer extents. Changes since the base stay. The revision and the times
+    /// of the file do not change. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) if the base is no longer a part
+    /// of the current version.
+    Merge,
+}
+
+/// The result of a commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Committed {
+    /// The file right after the commit.
+    pub file: FileInfo,
+    /// The revision that this inode had before; absent if it is new.
+    pub previous: Option<Revision>,
+}
+
+/// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`]. A mount needs the id of a file before
+/// anything is stored. Only the caller can use them, and each only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReserveInodes;
+
+impl EditedRange {
+    /// Returns the ranges of a commit whose `size` bytes are all uploaded.
+    #[must_use]
+    pub fn all(size: u64) -> Vec<EditedRange> {
+        (size > 0).then(|| EditedRange { span: (0..size).into(), is_hole: false }).into_iter().collect()
+    }
+}
+
+impl From<FileAttributes> for NewInode {
+    fn from(attributes: FileAttributes) -> NewInode {
+        NewInode { id: None, attributes, replication: None }
+    }
+}
+
+impl<U> Commit<U> {
+    /// Returns a commit that replaces the bytes of `target` by `size` uploaded ones. The upload is not set yet.
+    #[must_use]
+    pub fn whole(target: CommitTarget, expect: Expect, size: u64) -> Commit<U> {
+        let (ranges, attributes) = (EditedRange::all(size), AttributeChange::default());
+        Commit { upload: None, base: None, ranges, size, attributes, target, expect, mode: CommitMode::Replace }
+    }
+
+    /// Returns a commit that gives the bytes and attributes of a file to a new one.
+    #[must_use]
+    pub fn copy(source: &FileInfo, to: FilePath, expect: Expect) -> Commit<U> {
+        let whole = Commit::whole(CommitTarget::Path(to, source.attributes.into()), expect, source.size);
+        Commit { base: Some(source.revision()), ranges: Vec::new(), ..whole }
+    }
+
+    /// Returns this commit with another upload.
+    #[must_use]
+    pub fn with_upload<V>(self, upload: Option<V>) -> Commit<V> {
+        let Commit { base, ranges, size, attributes, target, expect, mode, .. } = self;
+        Commit { upload, base, ranges, size, attributes, target, expect, mode }
+    }
+}

@@ -1,0 +1,127 @@
+//! The names under which the mount has found or created inodes.
+//!
+//! Other clients change names at any time. So a name here only says which inode the kernel means when it removes or renames it.
+
+use dfs_client::{FileName, FilePath, InodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
+
+/// One name in a directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryName {
+    pub directory: InodeId,
+    pub name: String,
+}
+
+impl EntryName {
+    pub fn new(directory: InodeId, name: &str) -> EntryName {
+        EntryName { directory, name: name.to_owned() }
+    }
+
+    /// Returns the path for a request.
+    pub fn path(&self) -> Result<FilePath, rustix::io::Errno> {
+        Ok(FilePath::in_directory(self.directory, FileName::new(self.name.as_str()).map_err(crate::error::errno)?))
+    }
+}
+
+#[derive(Default)]
+pub struct NameTable {
+    /// The inode of each name, and a time at which it had the name.
+    inodes: BTreeMap<EntryName, (InodeId, Instant)>,
+    names: BTreeMap<InodeId, BTreeSet<EntryName>>,
+}
+
+impl NameTable {
+    pub fn get(&self, name: &EntryName) -> Option<InodeId> {
+        self.inodes.get(name).map(|(inode, _)| *inode)
+    }
+
+    /// Returns true if the name was found or created after this time.
+    pub fn is_newer(&self, name: &EntryName, time: Instant) -> bool {
+        self.inodes.get(name).is_some_and(|(_, seen)| *seen > time)
+    }
+
+    pub fn of(&self, inode: InodeId) -> impl ExactSizeIterator<Item = &EntryName> {
+        self.names.get(&inode).map(BTreeSet::iter).unwrap_or_default()
+    }
+
+    /// Returns the names in a directory with their inodes, sorted.
+    pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&str, InodeId)> {
+        let entries = self.inodes.range(EntryName::new(directory, "")..);
+        entries.take_while(move |(name, _)| name.directory == directory).map(|(name, (inode, _))| (&*name.name, *inode))
+    }
+
+    /// Records that an inode had a name at the time `seen`. Another inode with this name loses it.
+    pub fn insert(&mut self, name: EntryName, inode: InodeId, seen: Instant) {
+        self.remove(&name);
+        self.names.entry(inode).or_default().insert(name.clone());
+        self.inodes.insert(name, (inode, seen));
+    }
+
+    pub fn remove(&mut self, name: &EntryName) {
+        if let Some((inode, _)) = self.inodes.remove(name)
+            && let Some(names) = self.names.get_mut(&inode)
+            && names.remove(name)
+            && names.is_empty()
+        {
+            self.names.remove(&inode);
+        }
+    }
+
+    /// Removes the names of an inode, except those that were found after the time `until`.
+    pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
+        let old: Vec<EntryName> = self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+        old.iter().for_each(|name| self.remove(name));
+    }
+
+    pub fn remove_all(&mut self, inode: InodeId) {
+        for name in self.names.remove(&inode).unwrap_or_default() {
+            self.inodes.remove(&name);
+        }
+    }
+
+    /// Returns a path of an inode below `root`, for messages. It begins with an id where no name is known.
+    pub fn describe(&self, mut inode: InodeId, root: InodeId) -> String {
+        // Outdated names can form a circle.
+        let (mut components, mut visited) = (Vec::new(), BTreeSet::new());
+        while inode != root {
+            let Some(name) = self.of(inode).next().filter(|_| visited.insert(inode)) else {
+                components.push(FileName::of_nameless(inode).to_string());
+                break;
+            };
+            components.push(name.name.clone());
+            inode = name.directory;
+        }
+        components.reverse();
+        components.join("/")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(names: &[(u64, &str, u64)]) -> NameTable {
+        let mut table = NameTable::default();
+        for (directory, name, inode) in names {
+            table.insert(EntryName::new(InodeId(*directory), name), InodeId(*inode), Instant::now());
+        }
+        table
+    }
+
+    #[test]
+    fn an_inode_keeps_its_other_names_when_it_loses_one() {
+        let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
+        assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
+        assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [("a", InodeId(6))]);
+        table.remove_all(InodeId(5));
+        table.remove_old(InodeId(6), Instant::now());
+        assert!(table.inodes.is_empty() && table.names.is_empty());
+    }
+
+    #[test]
+    fn a_path_ends_at_the_root_or_in_a_circle() {
+        let table = table(&[(1, "a", 2), (2, "f", 3), (4, "b", 5), (5, "c", 4)]);
+        assert_eq!([3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))), ["a/f", "#5/c/b", "#9"]);
+    }
+}

@@ -1,0 +1,156 @@
+//! Presents the pending changes of a file to the client's [`FileWriter`](dfs_client::FileWriter).
+
+use super::Volume;
+use crate::error::{errno, stale_errno};
+use crate::inode::Inode;
+use crate::limit::CACHE_TIME;
+use crate::names::EntryName;
+use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
+use dfs_core::merge::{plan_version, uploaded_bytes};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, EditedRange, ListEntry};
+use rustix::io::Errno;
+use tokio::time::Instant;
+
+/// The pending changes of a file while they are stored. The caller holds the lock of the inode.
+struct PendingCommit<'a> {
+    volume: &'a Volume,
+    inode: &'a Inode,
+    is_early: bool,
+    /// An upload of exactly the written bytes. It can be used whatever other clients have done to the file.
+    written: Option<StagedUpload>,
+    /// True if the last planned commit makes a draft.
+    is_draft: bool,
+}
+
+enum CommitError {
+    /// The id of the new file was reserved before a recovery, or too long ago.
+    NotReserved,
+    Failed(Errno),
+}
+
+impl From<Errno> for CommitError {
+    fn from(error: Errno) -> CommitError {
+        CommitError::Failed(error)
+    }
+}
+
+impl Volume {
+    /// Commits the pending changes. `written` has their bytes if they were uploaded while they were written.
+    pub(super) async fn commit(
+        &self,
+        inode: &Inode,
+        written: Option<StagedUpload>,
+        is_early: bool,
+    ) -> Result<(), Errno> {
+        let path = inode.state.lock().new_path().cloned();
+        let touched = inode.state.lock().touched;
+        let writer = self.client.writer().with_time_limit(self.settings.timeout);
+        // The ctime stays what `fstat` has shown, unless it is so old that an incremental backup could miss the change.
+        let recent = touched.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
+        let writer = recent.map_or(writer, |time| writer.changed_at(time));
+        let mut change = PendingCommit { volume: self, inode, is_early, written, is_draft: false };
+        let mut outcome = Box::pin(writer.write(&mut change)).await;
+        if matches!(outcome, Err(CommitError::NotReserved)) {
+            self.reserved.lock().await.take();
+            inode.state.lock().handle_not_reserved();
+            outcome = Box::pin(writer.write(&mut change)).await;
+        }
+        let committed = outcome.map_err(|error| match error {
+            CommitError::NotReserved => Errno::IO,
+            CommitError::Failed(error) => error,
+        })?;
+        if change.is_draft {
+            inode.state.lock().handle_drafted(committed.file);
+            return Ok(());
+        }
+        let created = committed.previous.is_none().then_some(committed.file.changed);
+        inode.state.lock().handle_stored(committed, Instant::now());
+        if let Some(path) = path {
+            self.record_name(EntryName::new(path.start, path.name.as_str()), Some(inode), created);
+        }
+        Ok(())
+    }
+}
+
+impl PendingCommit<'_> {
+    fn written_ranges(&self) -> Vec<EditedRange> {
+        let state = self.inode.state.lock();
+        state.pending.dirty.edited(state.base_size())
+    }
+
+    /// Applies the pending changes to the file that the commit would meet now.
+    async fn catch_up(&self) -> Result<(), Errno> {
+        let path = self.inode.state.lock().new_path().cloned();
+        let is_new = path.is_some();
+        let target = path.map_or(FileTarget::Inode(self.inode.state.lock().id), FileTarget::Path);
+        match self.volume.client.tree().find(target).await.map_err(errno)? {
+            Some(ListEntry::File(found)) => self.inode.state.lock().handle_conflict(found, self.volume.owner),
+            Some(ListEntry::Directory(_)) => Err(Errno::ISDIR),
+            // The name is free again.
+            None if is_new => Ok(()),
+            None => Err(Errno::STALE),
+        }
+    }
+}
+
+impl FileChange for PendingCommit<'_> {
+    type Error = CommitError;
+
+    fn error(error: ClientError) -> CommitError {
+        match error {
+            ClientError::Refused(Refusal::InodeNotReserved) => CommitError::NotReserved,
+            error => stale_errno(error).into(),
+        }
+    }
+
+    async fn plan(&mut self) -> Result<Commit<()>, CommitError> {
+        let mut commit = self.inode.state.lock().plan_commit(self.is_early);
+        // A new version reads from the known revision, which other clients may have displaced long ago.
+        if commit.base.is_some_and(|base| commit.target == CommitTarget::Inode(base.inode)) {
+            self.catch_up().await?;
+            commit = self.inode.state.lock().plan_commit(self.is_early);
+        }
+        self.is_draft = matches!(commit.target, CommitTarget::Nameless(_));
+        if commit.mode == CommitMode::Replace {
+            let base = self.inode.state.lock().base().cloned();
+            let extents = match base {
+                Some(base) => self.volume.client.snapshot_extents(&base).await.map_err(stale_errno)?,
+                None => [].into(),
+            };
+            commit.ranges = plan_version(&extents, &commit.ranges, commit.size);
+        }
+        Ok(commit)
+    }
+
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
+        let written = self.written_ranges();
+        if uploaded_bytes(&commit.ranges) != uploaded_bytes(&written) {
+            return Ok(self.volume.upload(self.inode, &commit.ranges).await?);
+        }
+        let staged = match self.written.take() {
+            Some(staged) => staged,
+            None => self.volume.upload(self.inode, &written).await?,
+        };
+        Ok(self.written.insert(staged).clone())
+    }
+
+    fn discard_upload(&mut self, _: ClientError) -> Result<(), CommitError> {
+        self.written = None;
+        Ok(())
+    }
+
+    async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
+        if self.inode.state.lock().is_exclusive() {
+            return Err(Errno::EXIST.into());
+        }
+        Ok(self.catch_up().await?)
+    }
+
+    async fn make_room(&mut self, merging: Merging<'_>) -> Result<(), CommitError> {
+        if let Some(merged) = self.volume.unless_full(self.inode, merging).await? {
+            self.inode.state.lock().handle_merged(merged);
+        }
+        Ok(())
+    }
+}

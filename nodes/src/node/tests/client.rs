@@ -1,0 +1,110 @@
+//! A client that sends single requests of the protocol, without retries.
+
+use super::*;
+
+/// Returns the key of a request to a cluster that has just been created.
+pub(super) fn key(id: u128) -> RequestKey {
+    RequestKey { id: RequestId(id), first_tried: ClusterTime(0), time: FileTime(1), operation: OperationId(1) }
+}
+
+/// Returns a commit that creates a file of `size` uploaded bytes. The upload is not set yet.
+pub(super) fn new_file(path: FilePath, size: u64) -> Commit {
+    Commit::whole(CommitTarget::Path(path, FileAttributes::from(FileTime(1)).into()), Expect::Absent, size)
+}
+
+pub(super) struct TestClient {
+    pub(super) peers: Peers,
+    pub(super) metadata: SocketAddr,
+}
+
+impl TestClient {
+    pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Reply, CallError> {
+        let metadata = Destination { address: self.metadata, role: Role::Metadata, node: None };
+        self.peers.call(&metadata, ConnectionClass::Control, request, deadline()).await
+    }
+
+    pub(super) async fn wait_for_storage(&self, count: usize) {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let alive = |page: NodePage| {
+                page.storage.iter().filter(|node| node.health == dfs_core::wire::metadata::Health::Alive).count()
+            };
+            if self.call(&ListNodes { after: None }).await.map_or(0, alive) == count {
+                return;
+            }
+            assert!(Instant::now() < end, "{count} storage nodes are alive in time");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Starts an upload of one chunk. Returns the request that commits the file, the request that writes the chunk, and
+    /// the node that receives the chunk.
+    pub(super) async fn create(&self, name: &str, length: usize) -> (Commit<FinishedUpload>, WriteChunk, Destination) {
+        let nonce = UploadNonce(name.len() as u128);
+        let path = FilePath::from(FileName::new(name).unwrap());
+        let created = self
+            .call(&CreateBlob {
+                nonce,
+                target: UploadTarget::Create(path.clone()),
+                chunk_size: ChunkSize::default(),
+                replication: None,
+                size_hint: Some(length as u64),
+                source_time: None,
+            })
+            .await
+            .unwrap();
+        let placement = created.first_group.unwrap();
+        let index = ChunkIndex(0);
+        let (primary, _) = placement.primary_and_replicas(index).unwrap();
+        let request = WriteChunk { placement, index, length: u32::try_from(length).unwrap(), patience_ms: 5_000 };
+        let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+        let upload = FinishedUpload { blob: created.blob, nonce, size: length as u64, reports: Vec::new() };
+        (new_file(path, upload.size).with_upload(Some(upload)), request, to)
+    }
+
+    /// Commits the upload of one chunk, which makes the file visible.
+    pub(super) async fn commit(
+        &self,
+        mut commit: Commit<FinishedUpload>,
+        request: &WriteChunk,
+        written: &ChunkWritten,
+    ) -> FileInfo {
+        let report = ChunkReport {
+            index: request.index,
+            length: request.length,
+            checksum: written.checksum,
+            holders: written.holders.clone(),
+            proofs: written.proofs.clone(),
+        };
+        let (group, epoch) = (request.index.group(), request.placement.epoch);
+        let reports = vec![GroupReport { group, epoch, chunks: vec![report] }];
+        let upload = FinishedUpload { reports, ..commit.upload.take().unwrap() };
+        let commit = key(upload.blob.0.into()).of(commit.with_upload(Some(UploadedBytes::Open(upload))));
+        let committed = self.call(&commit).await.unwrap();
+        assert_eq!(self.call(&commit).await.unwrap(), committed, "a repeated commit has the same answer");
+        committed.file
+    }
+
+    /// Returns the storage nodes that hold the first chunk, according to the metadata.
+    pub(super) async fn holders(&self, info: &FileInfo) -> GroupPage {
+        let request = LocateGroups { inode: info.inode, blob: info.blob.unwrap(), first: GroupIndex(0), limit: 10 };
+        self.call(&request).await.unwrap()
+    }
+
+    pub(super) async fn write(
+        &self,
+        request: &WriteChunk,
+        to: Destination,
+        content: &[u8],
+    ) -> Result<ChunkWritten, CallError> {
+        let mut exchange = self.peers.open(&to, ConnectionClass::Bulk, request, deadline()).await?;
+        while exchange.receive_message::<WriteAnswer>().await? != WriteAnswer::Send {}
+        exchange.send_payload(Bytes::copy_from_slice(content)).await?;
+        exchange.send_message(&WriteTrailer { sums: ChunkSums::of(content) }).await?;
+        loop {
+            if let WriteReply::Written(written) = exchange.receive_message().await? {
+                return Ok(written);
+            }
+        }
+    }
+}

@@ -103,6 +103,9 @@ pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
 /// Time for which readers keep the bytes that edits and merges have displaced, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
+/// Amount of freed displaced data that asks for a backup, so that its space returns before the next regular one. In bytes,
+/// without replication.
+pub const DISPLACED_BYTES_PER_BACKUP: u64 = 4 << 30;
 /// Time after its removal for which a purged file stays, in milliseconds. A mount may not yet know that it was removed.
 pub const PURGE_DELAY_MS: u64 = 60 * 1000;
 /// Maximum number of names of one file. The same as in ext4.

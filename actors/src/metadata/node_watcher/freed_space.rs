@@ -8,7 +8,8 @@
 //! - Repair copies that were ordered before must have ended, because they could still copy the chunks.
 //!
 //! If storage nodes have little free space, deleted files and uploads without progress are freed before their time, the
-//! oldest first, and storage nodes take backups more often. When purged files are freed, storage nodes take a backup at once.
+//! oldest first, and storage nodes take backups more often. Purged files, and large amounts of bytes that edits have displaced, are
+//! *urgent*: when they are freed, storage nodes take a backup at once.
 
 use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, ORDER_LEASE_MS};
@@ -47,9 +48,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const PARTS_MAX: usize = 256;
 /// Maximum age of backups of the metadata while there is little free space.
 const BACKUP_AGE_SHORT_MS: u64 = 60_000;
-/// Maximum age of a backup that lacks purged content. It is not zero, so that there is a pause between backups while a large
+/// Maximum age of a backup that lacks urgent content. It is not zero, so that there is a pause between backups while a large
 /// purge goes on, and after a backup has failed.
-const BACKUP_AGE_PURGED_MS: u64 = 15_000;
+const BACKUP_AGE_URGENT_MS: u64 = 15_000;
 
 /// Tracks which part of the list of freed content the storage nodes can delete, and which part they have deleted. Clones
 /// share the same data.
@@ -70,8 +71,8 @@ struct Progress {
     is_short: bool,
     /// True if storage nodes should take backups more often, so that they can delete listed content.
     needs_backups: bool,
-    /// A user has purged some of the content before this number in the list, and waits for its space.
-    purged_before: u64,
+    /// Some of the content before this number in the list is urgent.
+    urgent_before: u64,
     /// The highest index of a log entry that a reported backup has.
     backed_up: Option<u64>,
     /// The size of the largest reported backup, in bytes.
@@ -79,13 +80,13 @@ struct Progress {
 }
 
 impl Progress {
-    /// Returns the index of the log entry that a backup must have before storage nodes can delete the purged content. Returns
+    /// Returns the index of the log entry that a backup must have before storage nodes can delete the urgent content. Returns
     /// `None` if no such content waits.
-    fn purge_waits_for(&self) -> Option<u64> {
+    fn urgent_waits_for(&self) -> Option<u64> {
         // A new leader has released nothing, although the nodes may have deleted the content long ago.
         let deleted = self.deleted.values().copied().min()?;
-        let part = self.parts.iter().find(|part| part.end >= self.purged_before).or(self.parts.back())?;
-        (self.released.max(deleted) < self.purged_before).then_some(part.index)
+        let part = self.parts.iter().find(|part| part.end >= self.urgent_before).or(self.parts.back())?;
+        (self.released.max(deleted) < self.urgent_before).then_some(part.index)
     }
 }
 
@@ -163,8 +164,8 @@ impl FreedSpace {
     pub fn backup_age_max_ms(&self, settings: &ClusterSettings, backup: Option<u64>) -> u64 {
         let progress = self.0.lock();
         let short = if progress.needs_backups { BACKUP_AGE_SHORT_MS } else { u64::MAX };
-        let purged = if backup < progress.purge_waits_for() { BACKUP_AGE_PURGED_MS } else { u64::MAX };
-        settings.backup_interval_ms.min(short).min(purged)
+        let urgent = if backup < progress.urgent_waits_for() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
+        settings.backup_interval_ms.min(short).min(urgent)
     }
 
     /// Returns the number before which all live storage nodes have deleted the listed content.
@@ -247,7 +248,7 @@ impl FreedSpace {
         let (totals, applied, replication, listed) = raft.read_local(read).await?;
         let is_short = knows_space && self.check_space(replication, listed);
         self.listed(totals.next_deletable, applied);
-        self.0.lock().purged_before = totals.purged_before;
+        self.0.lock().urgent_before = totals.urgent_before;
         let deleted_before = self.deleted_before(raft.storage_nodes().iter().map(|node| node.node));
         let command = ReclaimSpace { deleted_before, is_short, expired_uploads: Vec::new() };
         // There is probably more, and finding out costs as much as the work itself.
@@ -322,20 +323,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_purge_asks_for_backups_until_they_list_its_content() {
+    async fn urgent_content_asks_for_backups_until_they_list_it() {
         let (freed, settings) = (FreedSpace::default(), ClusterSettings::default());
-        let is_asked = |backup| freed.backup_age_max_ms(&settings, backup) == BACKUP_AGE_PURGED_MS;
-        freed.0.lock().purged_before = 3;
+        let is_asked = |backup| freed.backup_age_max_ms(&settings, backup) == BACKUP_AGE_URGENT_MS;
+        freed.0.lock().urgent_before = 3;
         freed.listed(5, 100);
         freed.record(NodeId(1), 3, Some(90), None);
         assert!(!is_asked(Some(90)), "the content was deleted under an earlier leader");
-        freed.0.lock().purged_before = 9;
+        freed.0.lock().urgent_before = 9;
         freed.listed(9, 120);
         freed.listed(11, 130);
         assert_eq!([None, Some(119), Some(120)].map(is_asked), [true, true, false]);
         assert_eq!(freed.record(NodeId(1), 3, Some(120), None), 0, "an order may still copy a chunk");
         tokio::time::advance(ORDERS_END_AFTER).await;
-        assert_eq!(freed.record(NodeId(2), 3, Some(119), None), 5, "purged content needs a backup too");
+        assert_eq!(freed.record(NodeId(2), 3, Some(119), None), 5, "urgent content needs a backup too");
         assert_eq!(freed.record(NodeId(1), 3, Some(120), None), 9);
         assert!(!is_asked(None), "other content waits for the next regular backup");
     }

@@ -46,8 +46,11 @@ pub struct Counters {
     pub next_trash: u64,
     /// For each [`Retention`](super::Retention), the trash has nothing from before this cluster time.
     pub first_in_trash: [ClusterTime; 3],
-    /// Freed blobs before this number should be deleted soon, because a user has purged some of them.
-    pub purged_before: u64,
+    /// Freed blobs before this number should be deleted soon, because a user has purged some of them, or because they have
+    /// much displaced data. The leader asks for the backup that this needs.
+    pub urgent_before: u64,
+    /// Total size of the displaced blobs that were freed since `urgent_before` was set, in bytes, without replication.
+    pub displaced_bytes: u64,
     /// The groups of freed blobs before this number are deleted, so that storage nodes can delete the chunks.
     pub next_deletable: u64,
     /// Total size of the files and versions in the trash, in bytes.
@@ -105,7 +108,8 @@ impl Default for Counters {
             receipts_passed_over: 0,
             next_trash: 0,
             first_in_trash: [ClusterTime::default(); 3],
-            purged_before: 0,
+            urgent_before: 0,
+            displaced_bytes: 0,
             next_deletable: 0,
             removed_bytes: 0,
             freed_bytes: 0,

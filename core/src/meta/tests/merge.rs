@@ -2,6 +2,7 @@
 
 use super::edit::with_file;
 use super::*;
+use crate::limit::{DISPLACED_BYTES_PER_BACKUP, DISPLACED_KEPT_MS};
 
 /// Returns a cluster with a file of 100 bytes and three extents.
 fn with_edited_file() -> (Machine, FileInfo) {
@@ -82,4 +83,28 @@ fn many_merges_without_an_edit_do_not_hide_an_earlier_revision() {
         machine.send(merge_of(&second, 0..100)).unwrap();
         assert_eq!(machine.origins(&first), bytes);
     }
+}
+
+#[test]
+fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
+    let (mut machine, file) = with_file();
+    let almost = DISPLACED_BYTES_PER_BACKUP - 200;
+    let totals = inspect::Counters { displaced_bytes: almost, ..counters(&machine.state).unwrap() };
+    machine.tamper(|state| COUNTERS.put(state, (), &totals));
+    let after = |machine: &mut Machine, milliseconds| {
+        machine.wait(milliseconds);
+        machine.reclaim_all();
+        let totals = counters(&machine.state).unwrap();
+        (totals.displaced_bytes, totals.urgent_before)
+    };
+    machine.upload("deleted", 1);
+    machine.remove("deleted");
+    assert_eq!(after(&mut machine, delete_grace_ms()), (almost, 0), "deleted files do not count");
+    machine.send(merge_of(&file, 0..10)).unwrap();
+    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS), (almost, 0), "the file still uses the first blob");
+    machine.send(merge_of(&file, 0..100)).unwrap();
+    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS), (almost + 110, 0));
+    machine.send(merge_of(&file, 0..100)).unwrap();
+    assert_eq!(after(&mut machine, DISPLACED_KEPT_MS - 1), (almost + 110, 0), "readers keep their bytes");
+    assert_eq!(after(&mut machine, 1), (0, 4), "all four freed blobs are urgent");
 }

@@ -21,7 +21,7 @@ fn a_purged_file_is_freed_a_minute_after_its_removal() {
     assert_eq!(machine.locate_in(file.inode, file.blob.unwrap()), Err(Refusal::NotFound));
     assert_eq!(machine.apply(ReclaimSpace::default()), Ok(true));
     let totals = counters(&machine.state).unwrap();
-    assert_eq!((totals.removed_bytes, totals.freed_bytes, totals.purged_before), (0, 100, 1));
+    assert_eq!((totals.removed_bytes, totals.freed_bytes, totals.urgent_before), (0, 100, 1));
 }
 
 #[test]

@@ -10,13 +10,17 @@
 //!
 //! Each entry of the log does a limited part of this work. The leader decides when storage nodes get the list. It first
 //! waits for a backup of the metadata that has the blob in this list. Otherwise, a recovery could bring back files
-//! whose chunks are deleted.
+//! whose chunks are deleted. After a purge, and after every [`DISPLACED_BYTES_PER_BACKUP`] of displaced data, the leader asks for
+//! this backup at once.
 //!
 //! Uploads that a recovery has closed are kept until an operator gives them up, because they may have been committed after
 //! the backup.
 
 use crate::id::UploadNonce;
-use crate::limit::{DELETE_GRACE_MIN_MS, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS, UPLOADS_CHECKED_AT_ONCE};
+use crate::limit::{
+    DELETE_GRACE_MIN_MS, DISPLACED_BYTES_PER_BACKUP, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
+    UPLOADS_CHECKED_AT_ONCE,
+};
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
 use crate::meta::commit::upload;
@@ -130,9 +134,14 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
                 break;
             }
             tx.counters.first_in_trash[retention as usize] = key.at;
+            let freed_before = tx.counters.freed_bytes;
             work += 1 + expire(tx, key)?;
-            if retention == Retention::Purged {
-                tx.counters.purged_before = FREED.bounds(&tx.state)?.next;
+            if retention == Retention::Brief {
+                tx.counters.displaced_bytes += tx.counters.freed_bytes - freed_before;
+            }
+            if retention == Retention::Purged || tx.counters.displaced_bytes >= DISPLACED_BYTES_PER_BACKUP {
+                tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
+                tx.counters.displaced_bytes = 0;
             }
         }
     }

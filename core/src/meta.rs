@@ -8,6 +8,8 @@
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
 //! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `tree`, `commit`, `replica`, `upkeep`, `log`.
 //!
+//! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
+//!
 //! **Copies and stores.** A *store* is the data directory of a storage node. The record of a node has a *generation*,
 //! which increases when the node registers with another store. Each recorded copy has the generation of its store, and
 //! counts only while the node still has this generation. So when a node registers with an empty store, all its copies
@@ -50,7 +52,7 @@ pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::storage_nodes::StorageNodes;
 pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::open_upload::list_uploads;
-pub use commit::resume::{OpenGroup, locate_upload, resumption_state};
+pub use commit::resume::{OpenGroup, TakeOverUpload, locate_upload, resumption_state};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, preparation_state, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload, creation_state};
 pub use inode::content::{list_extents, locate};
@@ -70,7 +72,7 @@ pub use tree::level::list_level;
 pub use tree::listing::list;
 pub use tree::replication::show_replication;
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
-pub use upkeep::recovery;
+pub use upkeep::recovery::{self, DiscardChunks};
 
 /// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
 pub const SECRET_KEY: [u8; 1] = [state::TOKEN_SECRET.number()];

@@ -4,6 +4,8 @@
 //! Messages are encoded with postcard. The order of fields and variants is the wire format, so variants can only be
 //! added at the end of released enums. A message that cannot be decoded completely is refused.
 //!
+//! No type of this module is logged or stored, so the protocol can change alone. See [`model`](crate::model).
+//!
 //! Chunk data is not part of a message. It follows the message as raw bytes (see `dfs-transport`).
 
 pub mod chunk;
@@ -11,10 +13,10 @@ pub mod membership;
 pub mod metadata;
 pub mod request;
 
+pub use crate::encoding::{decode, encode};
 pub use request::{Request, RequestRow, RequestTable};
 
 use crate::id::NodeId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -71,23 +73,4 @@ pub struct NodeAddress {
     pub node: NodeId,
     /// The UDP address at which others reach the node.
     pub address: SocketAddr,
-}
-
-/// Decodes a message from bytes.
-///
-/// # Errors
-/// The bytes are not exactly one `T`; trailing bytes are an error too.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
-    let (value, rest) = postcard::take_from_bytes(bytes)?;
-    if rest.is_empty() { Ok(value) } else { Err(postcard::Error::DeserializeBadEncoding) }
-}
-
-/// Encodes a message as bytes.
-///
-/// # Panics
-/// If postcard cannot represent `T`. It can represent every type of this crate.
-#[must_use]
-pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    // Most values fit, and growing a vector costs more than encoding them.
-    postcard::to_extend(value, Vec::with_capacity(256)).expect("the types of the protocol have a postcard form")
 }

@@ -17,7 +17,7 @@ pub use queue::{Queue, QueueBounds};
 pub use range::{KeyRange, RowScan};
 pub use view::{Changes, Pairs, StateOverlay, StateReader};
 
-use crate::wire;
+use crate::encoding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -41,14 +41,14 @@ pub trait Record: Serialize + DeserializeOwned {
     /// Encodes the record with its version.
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![Self::VERSION];
-        bytes.extend(wire::encode(self));
+        bytes.extend(encoding::encode(self));
         bytes
     }
 
     /// Decodes a record. Returns `None` if it is damaged, or has a later version.
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let record = match bytes.split_first()? {
-            (version, bytes) if *version == Self::VERSION => wire::decode(bytes).ok(),
+            (version, bytes) if *version == Self::VERSION => encoding::decode(bytes).ok(),
             (version, bytes) if *version < Self::VERSION => Self::from_older(*version, bytes),
             _ => None,
         };

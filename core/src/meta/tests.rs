@@ -36,6 +36,7 @@ mod reports;
 mod resume;
 mod small_file;
 mod start;
+mod stored_types;
 mod surplus;
 mod times;
 mod trash;
@@ -320,14 +321,14 @@ pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
 }
 
 /// A request to resume the upload of [`create_request`], from a source of `size` bytes.
-pub fn resume_request(nonce: u128, text: &str, size: u64) -> ResumeUpload {
+pub fn resume_request(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     let CreateBlob { nonce, target, chunk_size, replication, .. } = create_request(nonce, text);
-    ResumeUpload { nonce, target, size, source_time: START.into(), compared: false, chunk_size, replication }
+    TakeOverUpload { nonce, target, size, source_time: START.into(), compared: false, chunk_size, replication }
 }
 
 /// Like [`resume_request`] for an upload that may replace a file.
-pub fn resume_over(nonce: u128, text: &str, size: u64) -> ResumeUpload {
-    ResumeUpload { target: UploadTarget::Replace(path(text)), ..resume_request(nonce, text, size) }
+pub fn resume_over(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
+    TakeOverUpload { target: UploadTarget::Replace(path(text)), ..resume_request(nonce, text, size) }
 }
 
 pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {

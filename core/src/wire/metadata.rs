@@ -2,38 +2,34 @@
 //!
 //! A client can repeat every request without further effect. Uploads are identified by a nonce (random id), and groups
 //! of chunks by blob, position and epoch. All changes of files, directories and settings have a [`RequestKey`], and are
-//! executed only once.
+//! executed only once. They carry values of the [`model`](crate::model), which this module exports too.
 
-mod attribute;
 mod backup;
 mod cluster;
-mod commit;
 mod description;
-mod directory;
 mod event;
 mod file;
 mod forward;
 mod listing;
 mod once;
 mod operation;
-mod path;
-mod replication;
 mod resume;
 mod upload;
 
-pub use attribute::*;
 pub use backup::*;
 pub use cluster::*;
-pub use commit::*;
 pub use description::*;
-pub use directory::*;
 pub use event::*;
 pub use file::*;
 pub use forward::*;
 pub use listing::*;
-pub use once::{Once, RequestKey};
+pub use once::Once;
 pub use operation::*;
-pub use path::*;
-pub use replication::*;
 pub use resume::*;
 pub use upload::*;
+
+pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*};
+pub use crate::model::{path::*, replication::*, request_key::*, upload::*};
+
+/// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
+pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

@@ -14,9 +14,9 @@ use super::record::{Layout, Position, RecordKey, array_at, u32_at, u64_at, u128_
 use crate::disk::Disk;
 use crate::key_value::{self, Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair};
 use dfs_core::checksum::Digest;
+use dfs_core::encoding;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex as Index, Epoch, StoreId};
 use dfs_core::token::SignedPosition;
-use dfs_core::wire;
 use dfs_transport::lock::Mutex;
 use segment_use::UseChanges;
 use std::collections::BTreeSet;
@@ -278,13 +278,13 @@ impl ChunkIndex {
 
     /// Returns the position that was saved with [`ChunkIndex::save_log_position`], if any.
     pub fn log_position(&self) -> Result<Option<SignedPosition>, KeyValueError> {
-        self.pairs.get(&LOG_POSITION_KEY)?.map(|value| wire::decode(&value).map_err(|_| damaged())).transpose()
+        self.pairs.get(&LOG_POSITION_KEY)?.map(|value| encoding::decode(&value).map_err(|_| damaged())).transpose()
     }
 
     /// Durably saves the newest known position of the metadata.
     pub fn save_log_position(&self, position: SignedPosition) -> Result<(), KeyValueError> {
         let mut batch = Batch::new();
-        batch.put(LOG_POSITION_KEY, wire::encode(&position));
+        batch.put(LOG_POSITION_KEY, encoding::encode(&position));
         self.pairs.commit(batch, Durability::Synced)
     }
 

@@ -4,8 +4,8 @@
 //! Stored values start with a version byte. The version of a message is that of its request.
 
 use super::types::{LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id};
+use dfs_core::encoding;
 use dfs_core::meta::Entry;
-use dfs_core::wire;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ impl From<CodecError> for io::Error {
 /// Encodes a value for storage, with the version byte first.
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![STORED_VERSION];
-    bytes.extend(wire::encode(value));
+    bytes.extend(encoding::encode(value));
     bytes
 }
 
@@ -41,7 +41,7 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Damaged),
-        Some((&STORED_VERSION, rest)) => wire::decode(rest).map_err(|_| CodecError::Damaged),
+        Some((&STORED_VERSION, rest)) => encoding::decode(rest).map_err(|_| CodecError::Damaged),
         Some((&version, _)) => Err(CodecError::UnknownVersion(version)),
     }
 }

@@ -217,7 +217,7 @@ fn only_changed_pairs_of_a_state_are_read() {
             (UploadTarget::Create(path(name)), UploadNonce(number.into()), ChunkSize::default());
         let request =
             CreateBlob { target, nonce, chunk_size, size_hint: Some(0), replication: None, source_time: None };
-        assert_eq!(apply(CreateUpload { request, nodes: Vec::new(), random: 7 }.into()).open_uploads.len(), 1);
+        assert_eq!(apply(CreateUpload::new(request, Vec::new(), 7).into()).open_uploads.len(), 1);
         let upload =
             CheckedUpload::Open(FinishedUpload { blob: BlobNumber(number), nonce, size: 0, reports: Vec::new() });
         let target = CommitTarget::Path(path(name), FileAttributes::from(time).into());

@@ -4,7 +4,7 @@ use super::NamespaceArguments;
 use dfs_core::meta::{self, Caller, CheckedUpload, PlaceGroup};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AllocateGroup, Commit, CommitTarget, Committed, FinishedUpload, GroupReport, Once, RequestKey, UploadedBytes,
+    Commit, CommitTarget, Committed, FinishedUpload, GroupReport, Once, RequestKey, UploadedBytes,
 };
 
 impl NamespaceArguments {
@@ -46,8 +46,8 @@ impl NamespaceArguments {
     async fn record_reports(&self, upload: FinishedUpload, client: &Caller) -> Result<(), Refusal> {
         let FinishedUpload { blob, nonce, reports, .. } = upload;
         let Some(&GroupReport { group, epoch, .. }) = reports.first() else { return Ok(()) };
-        let request = AllocateGroup { blob, nonce, group, epoch, excluded: Vec::new(), reports };
-        match self.raft.write_for(client, PlaceGroup { request, nodes: Vec::new() }).await {
+        let command = PlaceGroup { blob, nonce, group, epoch, reports, nodes: Vec::new() };
+        match self.raft.write_for(client, command).await {
             // Another try may have committed the upload meanwhile. The next one finds out.
             Ok(_) | Err(Refusal::UploadGone) => Ok(()),
             Err(refusal) => Err(refusal),

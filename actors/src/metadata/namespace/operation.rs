@@ -3,7 +3,7 @@
 use super::NamespaceArguments;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::id::NodeName;
-use dfs_core::meta::{self, Caller, RecordRequest};
+use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::wire::metadata::{
@@ -65,7 +65,7 @@ impl NamespaceArguments {
     }
 
     pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &Caller) -> Result<(), Refusal> {
-        while self.raft.write_for(client, request.clone()).await? {}
+        while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
         self.events.add(
             "recovery",
             None,

@@ -6,6 +6,7 @@ use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
     self, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
+    TakeOverUpload,
 };
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::quorum::WriteQuorum;
@@ -81,7 +82,7 @@ impl NamespaceArguments {
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
                 let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
-                self.raft.write_for(client, CreateUpload { request, nodes, random: self.entropy.number() }).await?
+                self.raft.write_for(client, CreateUpload::new(request, nodes, self.entropy.number())).await?
             }
         };
         let CreatedUpload { blob, replication, first_group } = created;
@@ -103,7 +104,7 @@ impl NamespaceArguments {
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.blob, request.reports).await?;
                 let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
-                self.raft.write_for(client, PlaceGroup { request: AllocateGroup { reports, ..request }, nodes }).await?
+                self.raft.write_for(client, PlaceGroup::new(AllocateGroup { reports, ..request }, nodes)).await?
             }
         };
         self.placement(allocation, client)
@@ -131,10 +132,11 @@ impl NamespaceArguments {
     /// Finds an interrupted upload that the client can resume, and assigns it to the client. If there is none, which is
     /// the usual case, nothing is written to the Raft log.
     pub(super) async fn resume(&self, request: ResumeUpload, client: &Caller) -> Result<FoundUpload, Refusal> {
-        let asked = request.clone();
+        let command = TakeOverUpload::from(request);
+        let asked = command.clone();
         match self.raft.read(move |view| meta::resumption_state(view, &asked)).await? {
             Some(found) => Ok(found),
-            None => self.raft.write_for(client, request).await,
+            None => self.raft.write_for(client, command).await,
         }
     }
 

@@ -6,6 +6,7 @@ use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::GroupReport;
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
@@ -31,10 +32,27 @@ pub enum PlacementNeed<T> {
 /// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceGroup {
-    /// The request of the client.
-    pub request: AllocateGroup,
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The random id of the upload, which proves that the caller owns it.
+    pub nonce: UploadNonce,
+    /// The position of the group in its blob, from zero.
+    pub group: GroupIndex,
+    /// The requested epoch. If the group has already reached it, its storage nodes stay.
+    pub epoch: Epoch,
+    /// The chunks that became durable, without their proofs.
+    pub reports: Vec<GroupReport>,
     /// The storage nodes that the leader has chosen for the group.
     pub nodes: Vec<NodeId>,
+}
+
+impl PlaceGroup {
+    /// Returns the command for a request, with the storage nodes that the leader has chosen.
+    #[must_use]
+    pub fn new(request: AllocateGroup, nodes: Vec<NodeId>) -> PlaceGroup {
+        let AllocateGroup { blob, nonce, group, epoch, reports, excluded: _ } = request;
+        PlaceGroup { blob, nonce, group, epoch, reports, nodes }
+    }
 }
 
 /// The storage nodes that are assigned to a group of chunks, like [`GroupPlacement`](crate::wire::metadata::GroupPlacement)
@@ -57,15 +75,14 @@ pub struct Allocation {
 }
 
 /// Assigns storage nodes to a group of chunks: for the first time, or other nodes than before.
-pub fn allocate(tx: &mut Transaction<'_>, command: &PlaceGroup) -> Result<Allocation, MetadataError> {
-    let PlaceGroup { request, nodes } = command;
+pub fn allocate(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
     let (record, mut open) = find_open(&tx.state, request.blob, request.nonce)?;
     report::take(tx, request.blob, &record, &mut open, &request.reports)?;
-    let known = check_wanted(&tx.state, request, &open)?;
+    let known = check_wanted(&tx.state, (request.blob, request.group), request.epoch, &open)?;
     let group = match known {
         Some(group) if group.current().epoch >= request.epoch => group,
         known => {
-            let placed = place(tx, nodes, record.copies())?;
+            let placed = place(tx, &request.nodes, record.copies())?;
             let group = match known {
                 Some(mut group) => {
                     group.replace(request.epoch, placed);
@@ -88,21 +105,22 @@ pub fn allocate(tx: &mut Transaction<'_>, command: &PlaceGroup) -> Result<Alloca
 
 /// Checks a client's request for storage nodes. Returns the requested group, or `None` if it is a new one. Fails if the
 /// request skips a group or an epoch, or if the group is too far ahead of the reported chunks.
-pub fn check_wanted(
+fn check_wanted(
     view: &dyn StateReader,
-    request: &AllocateGroup,
+    (blob, index): (BlobNumber, GroupIndex),
+    epoch: Epoch,
     open: &OpenBlob,
 ) -> Result<Option<GroupRecord>, MetadataError> {
-    if request.group.0 < open.groups {
-        let group = GROUPS.referred(view, (request.blob, request.group))?;
+    if index.0 < open.groups {
+        let group = GROUPS.referred(view, (blob, index))?;
         let next = group.current().epoch.0.checked_add(1);
-        let can_come = request.epoch <= group.current().epoch || Some(request.epoch.0) == next;
+        let can_come = epoch <= group.current().epoch || Some(epoch.0) == next;
         return if can_come { Ok(Some(group)) } else { Err(Refusal::Malformed.into()) };
     }
-    let can_come = request.group.0 == open.groups
-        && request.epoch == Epoch::FIRST
-        && request.group.0 < open.groups_max()
-        && request.group <= ChunkIndex(u32::MAX).group();
+    let can_come = index.0 == open.groups
+        && epoch == Epoch::FIRST
+        && index.0 < open.groups_max()
+        && index <= ChunkIndex(u32::MAX).group();
     if can_come { Ok(None) } else { Err(Refusal::Malformed.into()) }
 }
 
@@ -174,7 +192,7 @@ pub fn allocation_state(
     let (record, mut open) = find_open(view, request.blob, request.nonce)?;
     let mut tx = Transaction::open(view)?;
     report::take(&mut tx, request.blob, &record, &mut open, &request.reports)?;
-    let known = check_wanted(&tx.state, request, &open)?;
+    let known = check_wanted(&tx.state, (request.blob, request.group), request.epoch, &open)?;
     let news = tx.into_changes();
     let mut is_news = false;
     for (key, value) in news {

@@ -6,9 +6,9 @@ use crate::id::{BlobNumber, GroupIndex};
 use crate::meta::record::{BlobRecord, BlobState, OpenBlob};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::FinishedUpload;
 use crate::refusal::Refusal;
 use crate::unit::ChunkSize;
-use crate::wire::metadata::FinishedUpload;
 
 /// Takes the last reports of an upload, and makes its blob a stored one. The caller gives it a user.
 pub fn complete(tx: &mut Transaction<'_>, upload: &FinishedUpload) -> Result<BlobRecord, MetadataError> {

@@ -11,10 +11,9 @@ use crate::meta::cluster::storage_nodes::StorageNodes;
 use crate::meta::record::{BlobState, GroupRecord, PlacedNode};
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{GroupReport, LateReport, OrderMark, OrderOutcome, Receipt};
 use crate::refusal::Refusal;
 use crate::token::CopyProof;
-use crate::wire::membership::{LateReport, OrderMark, OrderOutcome, Receipt};
-use crate::wire::metadata::GroupReport;
 
 /// Checks the copies that a client reports for its upload, and removes the proofs.
 ///

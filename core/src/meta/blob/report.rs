@@ -15,11 +15,10 @@ use crate::mask::ChunkMask;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::{ChunkReport, GroupReport, LateReport};
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
 use crate::unit::ChunkSize;
-use crate::wire::membership::LateReport;
-use crate::wire::metadata::{ChunkReport, GroupReport};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -4,15 +4,15 @@
 //! than [`REQUESTS_KEPT_MAX`], or if they take more than [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have
 //! been removed is refused. A refusal is not kept, because it has changed nothing.
 
+use crate::encoding;
 use crate::id::RequestId;
 use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX};
 use crate::meta::record::RequestRecord;
 use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
 use crate::meta::table::{MetadataError, Record, StateError, StateReader};
+use crate::model::RequestKey;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
-use crate::wire;
-use crate::wire::metadata::RequestKey;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,10 +33,10 @@ pub fn once<T: Serialize + DeserializeOwned>(
     execute: impl FnOnce(&mut Transaction<'_>) -> Result<T, MetadataError>,
 ) -> Result<T, MetadataError> {
     if let Some(result) = kept(tx, key)? {
-        return Ok(wire::decode(&result).map_err(|_| REQUESTS.damaged(key.id))?);
+        return Ok(encoding::decode(&result).map_err(|_| REQUESTS.damaged(key.id))?);
     }
     let outcome = execute(tx)?;
-    let record = RequestRecord { at: tx.counters.time, result: wire::encode(&outcome) };
+    let record = RequestRecord { at: tx.counters.time, result: encoding::encode(&outcome) };
     keep(tx, key.id, &record)?;
     Ok(outcome)
 }

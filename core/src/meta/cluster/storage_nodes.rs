@@ -6,8 +6,8 @@ use crate::location::{DomainKind, Domains};
 use crate::meta::record::NodeRecord;
 use crate::meta::state::{NODES, TOKEN_SECRET};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
+use crate::model::NodeMode;
 use crate::token::{StoreKey, TokenSecret};
-use crate::wire::metadata::NodeMode;
 use std::collections::BTreeMap;
 
 /// All storage nodes that are registered in a metadata state, and their keys.

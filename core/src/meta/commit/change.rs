@@ -12,13 +12,13 @@ use crate::meta::record::{EntryTarget, InodeBody, InodePlace, InodeRecord, Link,
 use crate::meta::state::{BLOBS, INODES, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{entries, path, removal, replication};
-use crate::name::FileName;
-use crate::quorum::Redundancy;
-use crate::refusal::Refusal;
-use crate::wire::metadata::{
+use crate::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FilePath, FileTarget, FileType,
     NewInode, RemovalReason,
 };
+use crate::name::FileName;
+use crate::quorum::Redundancy;
+use crate::refusal::Refusal;
 
 /// Executes a commit. If it is refused, its upload can be used for another one.
 pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {

@@ -1,7 +1,7 @@
 //! The form of a commit in the log.
 
 use super::small_file::SmallBlob;
-use crate::wire::metadata::{Commit, FinishedUpload};
+use crate::model::{Commit, FinishedUpload};
 use serde::{Deserialize, Serialize};
 
 /// A commit as it is in the log.

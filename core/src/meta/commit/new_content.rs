@@ -8,9 +8,9 @@ use crate::meta::inode::{extent, layout, version};
 use crate::meta::record::{BlobRecord, ExtentRecord, VersionId, VersionRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
+use crate::model::{CommitMode, EditedRange};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
-use crate::wire::metadata::{CommitMode, EditedRange};
 use std::ops::Range;
 
 /// What a commit adds to a file.

@@ -5,7 +5,7 @@
 
 use super::upload;
 use super::upload::UploadRecords;
-use crate::id::{BlobNumber, GroupIndex};
+use crate::id::{BlobNumber, GroupIndex, UploadNonce};
 use crate::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
 use crate::meta::blob::allocation;
 use crate::meta::blob::allocation::Allocation;
@@ -13,7 +13,37 @@ use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::{BlobRecord, BlobState, OpenBlob, UploadRecord};
 use crate::meta::state::{BLOBS, GROUPS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::UploadTarget;
+use crate::time::FileTime;
+use crate::unit::ChunkSize;
 use crate::wire::metadata::{FoundUpload, LocateUpload, RecordedChunk, ResumeUpload, ResumedUpload, UploadDifference};
+use serde::{Deserialize, Serialize};
+
+/// Gives the newest open upload of the same source file to a new run of the client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeOverUpload {
+    /// The new random id of the upload.
+    pub nonce: UploadNonce,
+    /// What the bytes are meant for.
+    pub target: UploadTarget,
+    /// The size of the source file in bytes.
+    pub size: u64,
+    /// The modification time of the source file. It replaces that of the earlier run.
+    pub source_time: FileTime,
+    /// True if the modification time can differ, because the client compares all uploaded bytes with the source file.
+    pub compared: bool,
+    /// The size of each chunk except the last one.
+    pub chunk_size: ChunkSize,
+    /// The number of copies of each chunk; that of the target if absent.
+    pub replication: Option<u8>,
+}
+
+impl From<ResumeUpload> for TakeOverUpload {
+    fn from(request: ResumeUpload) -> TakeOverUpload {
+        let ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication } = request;
+        TakeOverUpload { nonce, target, size, source_time, compared, chunk_size, replication }
+    }
+}
 
 /// The progress of one group of an open upload, like [`crate::wire::metadata::UploadGroup`] but without addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +64,7 @@ enum UploadMatch {
 
 /// Takes over the newest open upload that matches the request, if there is one. The upload gets the nonce (random id)
 /// of the request, so that its previous owner can no longer change it.
-pub fn resume(tx: &mut Transaction<'_>, request: &ResumeUpload) -> Result<FoundUpload, MetadataError> {
+pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<FoundUpload, MetadataError> {
     let found = match search(&tx.state, request)? {
         UploadMatch::Settled(found) => return Ok(found),
         UploadMatch::Fits(found) => *found,
@@ -48,12 +78,15 @@ pub fn resume(tx: &mut Transaction<'_>, request: &ResumeUpload) -> Result<FoundU
     Ok(answer)
 }
 
-/// Returns the result of [`ResumeUpload`] if the request changes nothing. Returns `None` if there is an upload to take
+/// Returns the result of [`TakeOverUpload`] if the request changes nothing. Returns `None` if there is an upload to take
 /// over, so that the leader has to write the command to the log.
 ///
 /// # Errors
 /// Fails if the command would be refused in the current state.
-pub fn resumption_state(view: &dyn StateReader, request: &ResumeUpload) -> Result<Option<FoundUpload>, MetadataError> {
+pub fn resumption_state(
+    view: &dyn StateReader,
+    request: &TakeOverUpload,
+) -> Result<Option<FoundUpload>, MetadataError> {
     Ok(if let UploadMatch::Settled(found) = search(view, request)? { Some(found) } else { None })
 }
 
@@ -67,7 +100,7 @@ fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload 
 }
 
 /// Finds the newest open upload that matches the request.
-fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch, MetadataError> {
+fn search(view: &dyn StateReader, request: &TakeOverUpload) -> Result<UploadMatch, MetadataError> {
     if let Some(ours) = UPLOADS.get(view, request.nonce)? {
         return Ok(UploadMatch::Settled(resumed(&upload::read(view, ours.blob)?)));
     }
@@ -91,7 +124,7 @@ fn search(view: &dyn StateReader, request: &ResumeUpload) -> Result<UploadMatch,
 
 /// Returns the first difference between an open upload and the request, or `None` if they match.
 fn difference(
-    request: &ResumeUpload,
+    request: &TakeOverUpload,
     replication: u8,
     UploadRecords { upload, blob, .. }: &UploadRecords,
 ) -> Option<UploadDifference> {

@@ -10,21 +10,43 @@ use crate::meta::record::{BlobRecord, BlobState, GroupRecord, InodeBody, InodeRe
 use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{path, replication};
+use crate::model::{FileType, UploadTarget};
 use crate::name::FileName;
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
-use crate::wire::metadata::{CreateBlob, FileType, UploadTarget};
+use crate::time::FileTime;
+use crate::unit::ChunkSize;
+use crate::wire::metadata::CreateBlob;
 use serde::{Deserialize, Serialize};
 
 /// Opens an upload of a new blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateUpload {
-    /// The request of the client.
-    pub request: CreateBlob,
+    /// The random id of the upload.
+    pub nonce: UploadNonce,
+    /// What the bytes are meant for.
+    pub target: UploadTarget,
+    /// The size of each chunk except the last one.
+    pub chunk_size: ChunkSize,
+    /// The number of copies of each chunk; that of the target if absent.
+    pub replication: Option<u8>,
+    /// The size of the blob in bytes, if known.
+    pub size_hint: Option<u64>,
+    /// The modification time of the source file; absent if no other client may resume the upload.
+    pub source_time: Option<FileTime>,
     /// The storage nodes for the first group of chunks; empty if the blob is known to be empty.
     pub nodes: Vec<NodeId>,
     /// The random part of the new [`BlobId`](crate::id::BlobId), chosen by the leader.
     pub random: u64,
+}
+
+impl CreateUpload {
+    /// Returns the command for a request, with the choices of the leader.
+    #[must_use]
+    pub fn new(request: CreateBlob, nodes: Vec<NodeId>, random: u64) -> CreateUpload {
+        let CreateBlob { nonce, target, chunk_size, replication, size_hint, source_time } = request;
+        CreateUpload { nonce, target, chunk_size, replication, size_hint, source_time, nodes, random }
+    }
 }
 
 /// An open upload, like [`CreatedBlob`](crate::wire::metadata::CreatedBlob) but without the addresses of nodes.
@@ -40,19 +62,19 @@ pub struct CreatedUpload {
 
 /// Opens an upload, and assigns storage nodes to its first group of chunks. Repeating the command has no further effect.
 pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<CreatedUpload, MetadataError> {
-    let CreateUpload { request, nodes, random } = command;
-    if let Some(created) = created(&tx.state, request.nonce)? {
+    let CreateUpload { nonce, chunk_size, size_hint, source_time, ref nodes, random, .. } = *command;
+    if let Some(created) = created(&tx.state, nonce)? {
         return Ok(created);
     }
-    let replication = copies(&tx.state, &request.target, request.replication)?;
+    let replication = copies(&tx.state, &command.target, command.replication)?;
     // The target may have got fewer copies since the leader chose the nodes.
     let nodes =
-        if request.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
-    let is_empty = nodes.is_empty() && request.size_hint == Some(0);
+        if command.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
+    let is_empty = nodes.is_empty() && size_hint == Some(0);
     let placed = (!is_empty).then(|| allocation::place(tx, nodes, replication)).transpose()?;
-    let (blob, name) = (tx.draw_blob(), whole_name(&tx.state, &request.target)?);
+    let (blob, name) = (tx.draw_blob(), whole_name(&tx.state, &command.target)?);
     let open = OpenBlob {
-        nonce: request.nonce,
+        nonce,
         progress: tx.counters.time,
         groups: u32::from(placed.is_some()),
         reported: 0,
@@ -61,11 +83,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         losses: tx.counters.losses,
     };
     let redundancy = Redundancy::Copies(replication);
-    tx.put(
-        BLOBS,
-        blob,
-        &BlobRecord { random: *random, chunk_size: request.chunk_size, redundancy, state: BlobState::Open(open) },
-    );
+    tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open) });
     if let Some(nodes) = placed {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
@@ -73,7 +91,6 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     blobs.insert(0, blob);
     blobs.truncate(OPEN_UPLOADS_PER_NAME_MAX);
     tx.put(OPEN_UPLOADS, name.to_string(), &blobs);
-    let CreateBlob { nonce, size_hint, source_time, .. } = *request;
     let record = UploadRecord { blob, user: tx.request.user.clone(), name, size_hint, source_time };
     tx.put(UPLOADS, nonce, &record);
     tx.counters.open_uploads += 1;

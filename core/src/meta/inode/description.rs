@@ -8,9 +8,9 @@ use crate::meta::record::{
 };
 use crate::meta::state::{INODES, TRASH};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry};
 use crate::name::FileName;
 use crate::quorum::Redundancy;
-use crate::wire::metadata::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry};
 
 /// Returns the whole name of an entry.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {

@@ -5,8 +5,8 @@ use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::{ExtendedAttributes, FileAttributes, FileType};
 use crate::time::{ClusterTime, FileTime};
-use crate::wire::metadata::{ExtendedAttributes, FileAttributes, FileType};
 
 /// Returns an inode, whether it has a name or not. The root exists before anything is written to it.
 pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, StateError> {

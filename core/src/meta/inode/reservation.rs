@@ -5,8 +5,8 @@ use crate::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
 use crate::meta::record::InodeReservation;
 use crate::meta::state::{INODE_RESERVATIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::ReserveInodes;
 use crate::refusal::Refusal;
-use crate::wire::metadata::ReserveInodes;
 use std::ops::Range;
 
 /// Reserves the next ids for the caller.

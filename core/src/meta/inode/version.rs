@@ -8,9 +8,9 @@ use crate::meta::record::{
 };
 use crate::meta::state::{OLD_REVISIONS, OLD_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::RemovalReason;
 use crate::quorum::Redundancy;
 use crate::time::ClusterTime;
-use crate::wire::metadata::RemovalReason;
 use std::cmp::Reverse;
 
 /// A version that has the bytes of a revision.

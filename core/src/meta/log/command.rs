@@ -5,6 +5,7 @@
 //! is repeated, or is written by the leader for its own purposes.
 //!
 //! The order of the rows is the format of the log and of kept results. Once released, rows can only be added at the end.
+//! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
 use crate::id::{Incarnation, InodeId};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
@@ -17,6 +18,7 @@ use crate::meta::cluster::membership::{Initialise, RegisterNode};
 use crate::meta::cluster::request::RecordRequest;
 use crate::meta::cluster::{event, history, membership, request};
 use crate::meta::commit::checked::CheckedCommit;
+use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{change, resume, small_file, upload};
@@ -29,15 +31,17 @@ use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, removal, rename, replication};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
+use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
+use crate::model::{
+    ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, FileInfo, ListEntry,
+    MakeDirectory, MakeLink, MoveName, MovedName, Purge, Purged, RemoveDirectory, Replication, RequestKey,
+    ReserveInodes, SetAttributes, SetNodeMode, SetReplication,
+};
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
-use crate::wire::metadata::{
-    ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, DiscardUnknown, FileInfo,
-    FoundUpload, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, Once, Purge, Purged, RemoveDirectory,
-    Replication, RequestKey, ReserveInodes, ResumeUpload, SetAttributes, SetNodeMode, SetReplication,
-};
+use crate::wire::metadata::{FoundUpload, Once};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -118,7 +122,7 @@ commands! {
     once       DeleteFile      => FileInfo,        removal::delete;
     repeatable RecordCopies    => (),              report::record_copies;
     once       ChangeSettings  => ClusterSettings, membership::change_settings;
-    repeatable ResumeUpload    => FoundUpload,     resume::resume;
+    repeatable TakeOverUpload  => FoundUpload,     resume::resume;
     once       MoveName        => MovedName,       rename::move_name;
     repeatable RecordReceipts  => (),              receipt::record;
     once       MakeDirectory   => DirectoryInfo,   directory::make;
@@ -132,7 +136,7 @@ commands! {
     once       SetNodeMode     => (),              membership::set_mode;
     once       SetReplication  => Replication,     replication::set;
     repeatable ConfirmPosition => bool,            history::confirm;
-    repeatable DiscardUnknown  => bool,            recovery::discard_unknown;
+    repeatable DiscardChunks   => bool,            recovery::discard_unknown;
     once       RecordRequest   => (),              request::record;
     repeatable RecordEvents    => (),              event::record;
     once       SetAttributes   => ListEntry,       attribute::set;
@@ -161,7 +165,7 @@ impl Command {
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
-            Command::ReclaimSpace(_) | Command::DiscardUnknown(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             _ => 1,
         };
         changes.max(1)
@@ -178,10 +182,10 @@ impl fmt::Display for Command {
             Command::Initialise(Initialise { cluster, .. }) => write!(f, "initialise cluster {cluster}"),
             Command::Tick(Tick) => write!(f, "tick"),
             Command::RegisterNode(RegisterNode { node, boot, .. }) => write!(f, "register node {node} (boot {boot})"),
-            Command::CreateUpload(CreateUpload { request, .. }) => {
+            Command::CreateUpload(request) => {
                 write!(f, "open an upload for {:?} (nonce {})", request.target, request.nonce)
             }
-            Command::PlaceGroup(PlaceGroup { request, .. }) => {
+            Command::PlaceGroup(request) => {
                 write!(f, "place group {} of blob {} (epoch {})", request.group, request.blob, request.epoch)
             }
             Command::ReserveIds(ReserveIds { random }) => write!(f, "reserve ids (request {random:016x})"),
@@ -211,10 +215,10 @@ impl fmt::Display for Command {
                 write!(f, "set attributes of {}", request.target)
             }
             Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
-            Command::DiscardUnknown(_) => write!(f, "discard unknown chunks"),
+            Command::DiscardChunks(_) => write!(f, "discard unknown chunks"),
             Command::RecordRequest(_) => write!(f, "record a request"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
-            Command::ResumeUpload(request) => {
+            Command::TakeOverUpload(request) => {
                 write!(f, "resume the upload for {:?} (nonce {})", request.target, request.nonce)
             }
             Command::MoveName(request) => {

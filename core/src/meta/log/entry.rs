@@ -2,6 +2,7 @@
 
 use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
+use crate::encoding;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{history, request};
@@ -9,11 +10,10 @@ use crate::meta::commit::upload::CreateUpload;
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
+use crate::model::RequestKey;
 use crate::position::LeadershipId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
-use crate::wire;
-use crate::wire::metadata::RequestKey;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -54,7 +54,7 @@ impl Entry {
     /// # Errors
     /// [`Refusal::TooLarge`] if the entry encodes to more than [`COMMAND_BYTES_MAX`] bytes.
     pub fn check_size(&self) -> Result<(), Refusal> {
-        if wire::encode(self).len() <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
+        if encoding::encode(self).len() <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
     }
 
     /// Returns a digest of what was requested. A retry of a request has the same digest, even if the leader chooses
@@ -70,7 +70,7 @@ impl Entry {
             Command::PlaceGroup(PlaceGroup { nodes, .. }) => nodes.clear(),
             _ => {}
         }
-        Digest::of(&wire::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
+        Digest::of(&encoding::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
     }
 
     /// Executes the command. With a request key, it is executed only once, and a retry returns the first result.
@@ -119,7 +119,7 @@ impl RequestRecord {
     /// Returns the result of the request, or `None` if it is damaged.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {
-        wire::decode(&self.result).ok()
+        encoding::decode(&self.result).ok()
     }
 }
 

@@ -3,10 +3,9 @@
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
 use crate::location::Location;
+use crate::model::{CopyReason, NodeMode};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
-use crate::wire::membership::CopyReason;
-use crate::wire::metadata::NodeMode;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;

@@ -3,9 +3,9 @@
 use super::{TrashKey, VersionRecord};
 use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
+use crate::model::{ExtendedAttributes, FileAttributes};
 use crate::quorum::Redundancy;
 use crate::time::FileTime;
-use crate::wire::metadata::{ExtendedAttributes, FileAttributes};
 use serde::{Deserialize, Serialize};
 
 /// The record of a file or directory.

@@ -3,9 +3,9 @@
 use super::{EntryTarget, VersionId};
 use crate::id::OperationId;
 use crate::meta::table::Key;
+use crate::model::RemovalReason;
 use crate::name::FileName;
 use crate::time::ClusterTime;
-use crate::wire::metadata::RemovalReason;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 

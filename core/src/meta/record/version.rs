@@ -6,11 +6,11 @@
 use super::TrashKey;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Record;
+use crate::model::FileAttributes;
 use crate::quorum::Redundancy;
 use crate::range::FileSpan;
 use crate::time::FileTime;
 use crate::unit::ChunkSize;
-use crate::wire::metadata::FileAttributes;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a version.

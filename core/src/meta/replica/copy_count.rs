@@ -10,9 +10,10 @@ use crate::meta::inode::need::BlobUser;
 use crate::meta::record::BlobState;
 use crate::meta::state::{BLOBS, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::NodeMode;
 use crate::refusal::Refusal;
 use crate::repair::{FileStatus, GroupFacts, GroupScan, ScanRange};
-use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk, FileKind, NodeMode};
+use crate::wire::metadata::{ChunkTotals, CountCopies, CountedCopies, FileAtRisk, FileKind};
 use std::collections::BTreeMap;
 
 /// No key of a group or of its index entries is longer.

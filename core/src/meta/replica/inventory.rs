@@ -19,8 +19,9 @@ use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, Counters, GroupRecord};
 use crate::meta::state::{BLOBS, CLUSTER, GROUPS};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::InventoryRecord;
 use crate::repair::GroupId;
-use crate::wire::membership::{CheckInventory, CheckedInventory, InventoryRecord};
+use crate::wire::membership::{CheckInventory, CheckedInventory};
 use std::collections::BTreeSet;
 
 /// What a storage node should do with a chunk on its disk.

@@ -12,8 +12,8 @@ use crate::limit::{RECEIPTS_KEPT_MAX, REPAIR_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX
 use crate::meta::record::{CopyChange, GroupRecord, NodeRecord, PlacedNode, ReceiptRecord};
 use crate::meta::state::{BLOBS, GROUPS, RECEIPTS, Transaction};
 use crate::meta::table::{MetadataError, QueueBounds, StateError, StateReader};
+use crate::model::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 use crate::refusal::Refusal;
-use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Receipt};
 use crate::wire::metadata::{FindReceipts, FoundReceipts, ReceiptFilter};
 use serde::{Deserialize, Serialize};
 

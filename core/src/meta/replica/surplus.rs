@@ -14,9 +14,10 @@ use crate::meta::blob::generation::StoreGenerations;
 use crate::meta::record::GroupRecord;
 use crate::meta::state::{BLOBS, GROUPS, NODES, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::InventoryRecord;
 use crate::quorum::keeps_spread;
 use crate::refusal::Refusal;
-use crate::wire::membership::{DroppedCopies, InventoryRecord};
+use crate::wire::membership::DroppedCopies;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

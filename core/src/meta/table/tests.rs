@@ -60,7 +60,7 @@ fn older_versions_are_converted_and_later_ones_are_refused() {
         const VERSION: u8 = 2;
 
         fn from_older(_: u8, bytes: &[u8]) -> Option<Grown> {
-            Some(Grown(wire::decode(bytes).ok()?, false))
+            Some(Grown(encoding::decode(bytes).ok()?, false))
         }
     }
 

@@ -68,13 +68,13 @@ impl Machine {
     /// Opens an upload, and remembers what [`Machine::commit`] needs.
     pub fn create(&mut self, request: CreateBlob, nodes: &[u64]) -> Result<CreatedUpload, Refusal> {
         let target = request.target.clone();
-        let created = self.apply(CreateUpload { request, nodes: ids(nodes), random: RANDOM })?;
+        let created = self.apply(CreateUpload::new(request, ids(nodes), RANDOM))?;
         self.remember(created.blob, target);
         Ok(created)
     }
 
     /// Like [`Machine::create`] for an upload that is resumed.
-    pub fn resume(&mut self, request: ResumeUpload) -> Result<FoundUpload, Refusal> {
+    pub fn resume(&mut self, request: TakeOverUpload) -> Result<FoundUpload, Refusal> {
         let found = self.apply(request.clone())?;
         if let FoundUpload::Resumed(resumed) = &found {
             self.remember(resumed.blob, request.target);
@@ -96,7 +96,7 @@ impl Machine {
     }
 
     pub fn allocate(&mut self, request: AllocateGroup, nodes: &[u64]) -> Result<Allocation, Refusal> {
-        self.apply(PlaceGroup { request, nodes: ids(nodes) })
+        self.apply(PlaceGroup::new(request, ids(nodes)))
     }
 
     /// Returns the commit that gives an upload to the target that it was opened for, or else to the name `a`.

@@ -62,8 +62,8 @@ fn chunks_of_another_history_are_kept() {
     assert_eq!(check(&machine, record).unknown, [0]);
 
     let history = cluster(&machine.state).unwrap().unwrap().0.history;
-    assert_eq!(machine.apply(DiscardUnknown { history: Default::default() }), Err(Refusal::OldHistory));
-    assert_eq!(machine.apply(DiscardUnknown { history }), Ok(false));
+    assert_eq!(machine.apply(DiscardChunks { history: Default::default() }), Err(Refusal::OldHistory));
+    assert_eq!(machine.apply(DiscardChunks { history }), Ok(false));
     machine.apply(ReclaimSpace::default()).unwrap();
     machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1)]), "--+");

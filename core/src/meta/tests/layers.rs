@@ -10,7 +10,7 @@ fn layers() -> Vec<&'static str> {
 }
 
 /// Returns the source files below a folder, without tests.
-fn sources(folder: &Path) -> Vec<PathBuf> {
+pub fn sources(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let paths = paths.filter(|path| path.file_stem().unwrap() != "tests");
     paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()

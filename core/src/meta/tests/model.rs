@@ -69,13 +69,9 @@ impl Model {
 
     fn execute(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         match command {
-            Command::CreateUpload(CreateUpload { request, nodes, .. }) => {
-                self.create(request, nodes).map(Outcome::CreateUpload)
-            }
-            Command::PlaceGroup(PlaceGroup { request, nodes }) => {
-                self.allocate(request, nodes).map(Outcome::PlaceGroup)
-            }
-            Command::ResumeUpload(request) => self.resume(request).map(Outcome::ResumeUpload),
+            Command::CreateUpload(request) => self.create(request).map(Outcome::CreateUpload),
+            Command::PlaceGroup(request) => self.allocate(request).map(Outcome::PlaceGroup),
+            Command::TakeOverUpload(request) => self.resume(request).map(Outcome::TakeOverUpload),
             Command::ReserveIds(_) => Ok(Outcome::ReserveIds(self.reserve())),
             Command::CheckedCommit(commit) => self.commit(commit).map(Outcome::CheckedCommit),
             Command::DeleteFile(request) => self.delete(request).map(Outcome::DeleteFile),

@@ -17,7 +17,7 @@ fn locate_from(machine: &Machine, blob: BlobNumber, nonce: u128, first: u32) -> 
     query(locate_upload(&machine.state, &request))
 }
 
-fn nothing_is_resumed(machine: &mut Machine, request: ResumeUpload, expected: FoundUpload) {
+fn nothing_is_resumed(machine: &mut Machine, request: TakeOverUpload, expected: FoundUpload) {
     let before = machine.state.pairs.clone();
     assert_eq!(resumption_state(&machine.state, &request).unwrap(), Some(expected.clone()));
     assert_eq!(machine.apply(request).unwrap(), expected);
@@ -63,14 +63,14 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
     machine.create(create_request(2, "unsized"), &[1, 2, 3]).unwrap();
     let request = || resume_request(9, "a", SIZE);
     for (request, difference) in [
-        (ResumeUpload { size: SIZE + 1, ..request() }, UploadDifference::Size),
+        (TakeOverUpload { size: SIZE + 1, ..request() }, UploadDifference::Size),
         (resume_request(9, "unsized", SIZE), UploadDifference::Size),
-        (ResumeUpload { source_time: WallTime(1).into(), ..request() }, UploadDifference::Modified),
+        (TakeOverUpload { source_time: WallTime(1).into(), ..request() }, UploadDifference::Modified),
         (
-            ResumeUpload { chunk_size: ChunkSize::try_from(2 * CHUNK).unwrap(), ..request() },
+            TakeOverUpload { chunk_size: ChunkSize::try_from(2 * CHUNK).unwrap(), ..request() },
             UploadDifference::ChunkSize,
         ),
-        (ResumeUpload { replication: Some(2), ..request() }, UploadDifference::Replication),
+        (TakeOverUpload { replication: Some(2), ..request() }, UploadDifference::Replication),
     ] {
         nothing_is_resumed(&mut machine, request, FoundUpload::Other(difference));
     }
@@ -78,11 +78,11 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
         nothing_is_resumed(&mut machine, resume_request(9, other, SIZE), FoundUpload::Nothing);
     }
     // An explicit replication factor equals the default.
-    let told = machine.apply(ResumeUpload { replication: Some(3), ..request() }).unwrap();
+    let told = machine.apply(TakeOverUpload { replication: Some(3), ..request() }).unwrap();
     assert!(matches!(told, FoundUpload::Resumed(_)), "{told:?}");
-    let too_many = ResumeUpload { replication: Some(4), ..request() };
+    let too_many = TakeOverUpload { replication: Some(4), ..request() };
     assert_eq!(
-        machine.apply(ResumeUpload { nonce: UploadNonce(10), ..too_many }),
+        machine.apply(TakeOverUpload { nonce: UploadNonce(10), ..too_many }),
         Err(Refusal::TooManyCopies { asked: 4, nodes: 3 })
     );
 }
@@ -91,8 +91,8 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
 fn a_source_that_is_compared_may_have_another_modification_time() {
     let mut machine = Machine::with_nodes(3);
     let blob = open(&mut machine, 1, "a");
-    let request = ResumeUpload { source_time: WallTime(1).into(), compared: true, ..resume_request(2, "a", SIZE) };
-    let other_size = ResumeUpload { size: SIZE + 1, ..request.clone() };
+    let request = TakeOverUpload { source_time: WallTime(1).into(), compared: true, ..resume_request(2, "a", SIZE) };
+    let other_size = TakeOverUpload { size: SIZE + 1, ..request.clone() };
     nothing_is_resumed(&mut machine, other_size, FoundUpload::Other(UploadDifference::Size));
     let told = machine.apply(request);
     assert!(matches!(told, Ok(FoundUpload::Resumed(ref resumed)) if resumed.blob == blob), "{told:?}");
@@ -103,7 +103,7 @@ fn a_source_that_is_compared_may_have_another_modification_time() {
 fn an_upload_without_a_source_file_is_not_resumed() {
     let mut machine = Machine::with_nodes(3);
     machine.create(CreateBlob { size_hint: Some(SIZE), ..append_request(1, "a") }, &[1, 2, 3]).unwrap();
-    let request = ResumeUpload { compared: true, ..resume_request(2, "a", SIZE) };
+    let request = TakeOverUpload { compared: true, ..resume_request(2, "a", SIZE) };
     nothing_is_resumed(&mut machine, request, FoundUpload::Nothing);
 }
 

@@ -258,7 +258,7 @@ fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
 #[test]
 fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
     let mut machine = Machine::with_nodes(3);
-    let create = |random| CreateUpload { request: create_request(1, "a"), nodes: ids(&[1, 2, 3]), random };
+    let create = |random| CreateUpload::new(create_request(1, "a"), ids(&[1, 2, 3]), random);
     let created = machine.apply(create(5)).unwrap();
     // The leader chooses another number for a retry, and the first one stays.
     assert_eq!(machine.apply(create(6)).unwrap(), created);

@@ -6,8 +6,8 @@ use crate::meta::inode::{description, inodes, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::{FileInfo, FileTarget, ListEntry, SetAttributes};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{FileInfo, FileTarget, ListEntry, SetAttributes};
 
 /// Returns the file or directory that a request names, if there is one.
 ///

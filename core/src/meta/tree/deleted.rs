@@ -9,9 +9,10 @@ use crate::meta::record::{
 };
 use crate::meta::state::{INODES, OLD_VERSIONS, REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
+use crate::model::{ListEntry, Purge, Purged};
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, whole_milliseconds};
-use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted, ListEntry, Purge, Purged};
+use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
 use std::cmp::Reverse;
 
 /// Returns true if an inode has a name, or can get one again.

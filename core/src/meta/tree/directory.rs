@@ -6,10 +6,8 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
+use crate::model::{AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{
-    AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory,
-};
 
 /// Creates a directory. If it exists, only changes its attributes, unless the new ones have no permissions.
 pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<DirectoryInfo, MetadataError> {

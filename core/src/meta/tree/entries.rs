@@ -10,8 +10,8 @@ use crate::meta::inode::inodes;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::{FilePath, Parents};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{FilePath, Parents};
 
 /// Adds an entry, and returns where it is. The caller has checked that the name is free, and writes the inode. `longest` is the
 /// length of the longest path below the new entry, in bytes.

@@ -8,8 +8,8 @@ use crate::meta::inode::{description, inodes, trash};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Link, Retention, TrashItem, TrashKey};
 use crate::meta::state::{LINKS, REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, StateError};
+use crate::model::{ListEntry, MakeLink, Parents, RemovalReason};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{ListEntry, MakeLink, Parents, RemovalReason};
 use std::cmp::Reverse;
 
 /// Number of the latest removals of a name among which a restored one is looked for.

@@ -10,8 +10,9 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::EntryTarget;
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{PageBudget, RowScan, StateError, StateReader};
+use crate::model::{DirectoryInfo, ListEntry};
 use crate::name::FileName;
-use crate::wire::metadata::{DirectoryInfo, EntryPage, ListEntry, ListFiles};
+use crate::wire::metadata::{EntryPage, ListFiles};
 use std::ops::Bound;
 
 /// Returns one page of files and of the directories that users have created, in the bytewise order of their

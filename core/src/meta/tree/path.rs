@@ -6,10 +6,10 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
+use crate::model::{FilePath, FileTarget};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
-use crate::wire::metadata::{FilePath, FileTarget};
 use std::ops::Bound;
 
 /// What exists under a name.

@@ -7,8 +7,8 @@ use crate::meta::inode::{description, inodes, trash};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
 use crate::meta::state::{INODES, LINKS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
 
 /// Removes one name of a file, and returns the metadata of the file afterwards.
 pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo, MetadataError> {

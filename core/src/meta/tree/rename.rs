@@ -7,8 +7,8 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord};
 use crate::meta::state::{LINKS, Transaction};
 use crate::meta::table::MetadataError;
+use crate::model::{FilePath, ListEntry, MoveName, MovedName, RemovalReason};
 use crate::refusal::Refusal;
-use crate::wire::metadata::{FilePath, ListEntry, MoveName, MovedName, RemovalReason};
 use std::mem::discriminant;
 
 /// Moves a file or directory.

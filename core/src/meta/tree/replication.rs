@@ -13,9 +13,9 @@ use crate::meta::inode::{extent, inodes};
 use crate::meta::record::{InodeBody, InodeRecord};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::{FileTarget, Replication, SetReplication};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
-use crate::wire::metadata::{FileTarget, Replication, SetReplication};
 
 /// Blobs that this many versions use never get fewer copies, because these versions are not all read.
 const USERS_MAX: usize = 64;

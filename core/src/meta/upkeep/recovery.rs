@@ -3,7 +3,7 @@
 //! The restored state may lack the latest changes. Ids that were given out since must not be used again: storage nodes
 //! may have chunks under them. The changes are made while no metadata node runs, so they are not commands in the log.
 //!
-//! The chunks that the restored state does not know are kept until an operator gives them up ([`DiscardUnknown`]).
+//! The chunks that the restored state does not know are kept until an operator gives them up ([`DiscardChunks`]).
 
 use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
@@ -20,7 +20,8 @@ use crate::refusal::Refusal;
 use crate::time::{ClusterTime, WallTime};
 use crate::token::TokenSecret;
 use crate::unit::count;
-use crate::wire::metadata::{DiscardUnknown, Event};
+use crate::wire::metadata::Event;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Minimum number of ids that a recovery skips.
@@ -109,11 +110,18 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
     Ok(Some(tx.into_changes()))
 }
 
+/// Gives up the chunks that belong to other histories of the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscardChunks {
+    /// The current history. The command is refused if there has been another recovery since.
+    pub history: History,
+}
+
 /// Gives up the chunks of other histories, and frees some of the uploads that recoveries have closed. Returns true if the
 /// command must be repeated, because there may be more of these uploads.
 pub(in crate::meta) fn discard_unknown(
     tx: &mut Transaction<'_>,
-    command: &DiscardUnknown,
+    command: &DiscardChunks,
 ) -> Result<bool, MetadataError> {
     let record = tx.cluster()?;
     if record.cluster.history != command.history {

@@ -7,7 +7,6 @@ use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeNa
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
-use crate::settings::SettingChange;
 use crate::slowness::SlowPeer;
 use crate::time::{ClusterTime, WallTime};
 use crate::wire::NodeAddress;
@@ -385,10 +384,3 @@ pub struct ShowTime {}
 /// Requests the settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowSettings {}
-
-/// Changes settings of the cluster: all requested ones or none. The reply has the settings after the change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangeSettings {
-    /// The new values. There must be at least one, and each setting can appear only once.
-    pub changes: Vec<SettingChange>,
-}

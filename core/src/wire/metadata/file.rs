@@ -1,144 +1,25 @@
 //! Requests about files.
 
-use super::{ExtendedAttributes, FileOwner, FileTarget};
+use super::{FileInfo, FileTarget};
 use crate::checksum::Digest;
-use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, NodeId};
-use crate::id::{CommitNumber, InodeId, Revision};
+use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, InodeId, NodeId, Revision};
 use crate::mask::ChunkMask;
-use crate::name::FileName;
-use crate::time::{FileTime, WallTime};
 use crate::token::Token;
 use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
-use std::fmt::{self, Display, Formatter};
-
-/// The metadata of a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FileInfo {
-    /// The identity of the file.
-    pub inode: InodeId,
-    /// The name in the request, or below the start directory of a listing. For a request with an id, a whole name that the file
-    /// has, or had last.
-    pub name: FileName,
-    /// The last change of its bytes.
-    pub commit: CommitNumber,
-    /// The size of the file in bytes.
-    pub size: u64,
-    /// The chunk size of the upload that created this version.
-    pub chunk_size: ChunkSize,
-    /// The number of copies that each chunk should have.
-    pub replication: u8,
-    /// The type, times, permissions and owner.
-    pub attributes: FileAttributes,
-    /// When anything about the inode changed last (ctime). It rises with every change, and cannot be set.
-    pub changed: FileTime,
-    /// Number of names; zero in the trash.
-    pub links: u32,
-    /// The blob, if it is the whole file.
-    pub blob: Option<BlobNumber>,
-    /// Otherwise the number of extents, which [`ListExtents`] returns. Without both, all bytes are zero.
-    pub extents: u32,
-    /// The size of the blobs that this version keeps stored, in bytes. Overwritten bytes count, and holes do not.
-    pub stored_bytes: u64,
-    /// The extended attributes.
-    pub extended: ExtendedAttributes,
-}
-
-impl FileInfo {
-    /// Returns the id of the bytes that this metadata describes.
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        Revision { inode: self.inode, commit: self.commit }
-    }
-}
-
-/// The attributes that a client can give to a file or directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct FileAttributes {
-    /// The type of a file. It never changes, and is `Regular` for a directory.
-    pub file_type: FileType,
-    /// The modification time.
-    pub modified: FileTime,
-    /// The access time, if a client has set it. Reads do not change it.
-    pub accessed: Option<FileTime>,
-    /// The permissions. Absent if there was no source file.
-    pub mode: Option<FileMode>,
-    /// The owner. Absent unless a mount has set it.
-    pub owner: Option<FileOwner>,
-}
-
-/// What an inode is that is not a directory: inode(7).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum FileType {
-    /// A file with bytes.
-    Regular,
-    /// A symbolic link. Its bytes are the target.
-    Symlink,
-    /// A named pipe.
-    Fifo,
-    /// The name of a socket.
-    Socket,
-    /// A character device with this number (`st_rdev`).
-    CharacterDevice(u64),
-    /// A block device with this number.
-    BlockDevice(u64),
-}
-
-/// The permissions of a file or directory, with the sticky, set-group-ID and set-user-ID bits: the lowest twelve bits of its mode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(from = "u32")]
-pub struct FileMode(u32);
-
-impl From<u32> for FileMode {
-    fn from(mode: u32) -> FileMode {
-        FileMode(mode & 0o7777)
-    }
-}
-
-impl FileMode {
-    /// Returns the mode without the bits that give privileges. Set-group-ID gives none unless the group can execute: inode(7).
-    #[must_use]
-    pub fn unprivileged(self) -> FileMode {
-        FileMode(self.0 & if self.0 & 0o010 == 0 { 0o3777 } else { 0o1777 })
-    }
-
-    /// Returns the mode without set-user-ID and set-group-ID, which let one user run a program as another one.
-    #[must_use]
-    pub fn without_set_id(self) -> FileMode {
-        FileMode(self.0 & 0o1777)
-    }
-}
-
-impl From<FileMode> for u32 {
-    fn from(mode: FileMode) -> u32 {
-        mode.0
-    }
-}
-
-impl Display for FileMode {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04o}", self.0)
-    }
-}
-
-impl From<WallTime> for FileAttributes {
-    /// Returns the attributes of content that has no source file and was written at this time.
-    fn from(written: WallTime) -> FileAttributes {
-        FileTime::from(written).into()
-    }
-}
-
-impl From<FileTime> for FileAttributes {
-    fn from(modified: FileTime) -> FileAttributes {
-        FileAttributes { file_type: FileType::Regular, modified, accessed: None, mode: None, owner: None }
-    }
-}
 
 /// Requests the metadata of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatFile {
     /// The name or the id of the file.
+    pub target: FileTarget,
+}
+
+/// Reads the number of copies of a file or directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShowReplication {
+    /// The file or directory.
     pub target: FileTarget,
 }
 

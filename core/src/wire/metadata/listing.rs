@@ -1,12 +1,10 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{ExtendedAttributes, FileAttributes, FileInfo, FileTarget};
+use super::{FileTarget, ListEntry, RemovalReason};
 use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::FileName;
-use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 /// Lists files, and the directories that users have created, in the bytewise order of their names. Other
 /// directories are not listed, but the files in them are.
@@ -50,67 +48,6 @@ pub struct EntryPage {
     pub more: bool,
 }
 
-/// A file or directory in a listing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ListEntry {
-    /// A file.
-    File(FileInfo),
-    /// A directory.
-    Directory(DirectoryInfo),
-}
-
-/// The metadata of a directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DirectoryInfo {
-    /// The identity of the directory.
-    pub inode: InodeId,
-    /// The directory that contains it. That of the root is the root, and so is that of a directory in the trash.
-    pub parent: InodeId,
-    /// The name of the directory as in [`FileInfo::name`], without a slash at the end.
-    pub name: FileName,
-    /// Number of files and directories directly in the directory.
-    pub entries: u64,
-    /// Number of directories among these entries.
-    pub subdirectories: u64,
-    /// False if the directory exists only because of its entries, and disappears with the last one.
-    pub is_kept: bool,
-    /// The times, permissions and owner. The modification time rises when an entry is added or removed.
-    pub attributes: FileAttributes,
-    /// When anything about the inode changed last (ctime).
-    pub changed: FileTime,
-    /// The extended attributes.
-    pub extended: ExtendedAttributes,
-}
-
-impl ListEntry {
-    /// Returns the identity of the file or directory.
-    #[must_use]
-    pub fn inode(&self) -> InodeId {
-        match self {
-            ListEntry::File(info) => info.inode,
-            ListEntry::Directory(info) => info.inode,
-        }
-    }
-
-    /// Returns the size of the name and the extended attributes, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        match self {
-            ListEntry::File(info) => info.name.as_str().len() + info.extended.bytes(),
-            ListEntry::Directory(info) => info.name.as_str().len() + 1 + info.extended.bytes(),
-        }
-    }
-
-    /// Returns the whole name of the file or directory. The name of a directory ends with a slash.
-    #[must_use]
-    pub fn text(&self) -> String {
-        match self {
-            ListEntry::File(info) => info.name.to_string(),
-            ListEntry::Directory(info) => format!("{}/", info.name),
-        }
-    }
-}
-
 /// Lists what is in the trash, ordered by [`ListEntry::text`]. Items with the same name are listed latest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDeleted {
@@ -148,27 +85,6 @@ pub struct DeletedFile {
     pub removed_ms: u64,
     /// For how much longer the file can be restored, in milliseconds of cluster time.
     pub left_ms: u64,
-}
-
-/// Why something is in the trash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RemovalReason {
-    /// The name was removed.
-    Deleted,
-    /// The name belongs to another file.
-    Replaced,
-    /// The file has kept its name, and all its bytes were replaced.
-    Overwritten,
-}
-
-impl fmt::Display for RemovalReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            RemovalReason::Deleted => "deleted",
-            RemovalReason::Replaced => "replaced",
-            RemovalReason::Overwritten => "overwritten",
-        })
-    }
 }
 
 /// Lists open uploads, ordered by file name. Uploads of the same name are listed newest first.

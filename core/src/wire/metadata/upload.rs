@@ -1,13 +1,11 @@
 //! Requests that upload a blob: open the upload, and assign storage nodes to its chunks. A [`Commit`](super::Commit) ends it.
 
-use super::FilePath;
-use crate::checksum::Digest;
-use crate::id::InodeId;
+use super::{ChunkReport, FinishedUpload, GroupReport, UploadTarget};
 use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::location::Domains;
 use crate::quorum::WriteQuorum;
 use crate::time::FileTime;
-use crate::token::{CopyProof, Permission, Token};
+use crate::token::{Permission, Token};
 use crate::unit::ChunkSize;
 use crate::wire::NodeAddress;
 use serde::{Deserialize, Serialize};
@@ -27,20 +25,6 @@ pub struct CreateBlob {
     pub size_hint: Option<u64>,
     /// The modification time of the source file; absent if no other client may resume the upload.
     pub source_time: Option<FileTime>,
-}
-
-/// What an upload is meant for. It selects the number of copies, names the upload in listings, and lets a hopeless one fail
-/// early. Only the commit decides where the bytes go.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UploadTarget {
-    /// A new file, whose name must be free.
-    Create(FilePath),
-    /// A new file, which may replace another one.
-    Replace(FilePath),
-    /// The end of the file with this name, or a new file.
-    Append(FilePath),
-    /// This file.
-    Inode(InodeId),
 }
 
 /// The reply to a request to open an upload.
@@ -132,32 +116,6 @@ pub struct AllocateGroup {
     pub reports: Vec<GroupReport>,
 }
 
-/// Reports chunks of one group that became durable in the same epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupReport {
-    /// The position of the group in its blob, from zero.
-    pub group: GroupIndex,
-    /// The epoch in which the chunks were written. Each new assignment of storage nodes starts an epoch.
-    pub epoch: Epoch,
-    /// The durable chunks. Each can appear only once.
-    pub chunks: Vec<ChunkReport>,
-}
-
-/// Reports that a chunk is durable on enough storage nodes, as confirmed by the node that received it from the client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkReport {
-    /// The position of the chunk in its blob, from zero.
-    pub index: ChunkIndex,
-    /// The length of the chunk in bytes.
-    pub length: u32,
-    /// The checksum of the chunk.
-    pub checksum: Digest,
-    /// The assigned storage nodes that have a durable copy of the chunk.
-    pub holders: Vec<NodeId>,
-    /// The proofs of these nodes, in the same order. The leader checks and removes them.
-    pub proofs: Vec<CopyProof>,
-}
-
 /// Requests an id and storage nodes for a small blob: one chunk of at most [`SMALL_FILE_BYTES_MAX`]. Metadata does not change.
 /// The client sends the chunk to its primary, and then commits it as a [`SmallUpload`].
 ///
@@ -192,19 +150,6 @@ pub enum UploadedBytes {
     Open(FinishedUpload),
     /// From [`PrepareBlob`].
     Small(Box<SmallUpload>),
-}
-
-/// An open upload whose chunks are all durable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FinishedUpload {
-    /// The blob that the upload creates.
-    pub blob: BlobNumber,
-    /// The random id of the upload, which proves that the caller owns it.
-    pub nonce: UploadNonce,
-    /// The size of the blob in bytes.
-    pub size: u64,
-    /// The chunks that became durable since the last request.
-    pub reports: Vec<GroupReport>,
 }
 
 /// A small blob whose chunk is durable.

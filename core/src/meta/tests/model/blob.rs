@@ -8,7 +8,7 @@ use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
 /// A blob that is open or stored.
 #[derive(Clone, Debug)]
 pub struct Upload {
-    pub request: CreateBlob,
+    pub request: CreateUpload,
     pub is_open: bool,
     groups: Vec<Group>,
     pub chunks: BTreeMap<u32, Chunk>,
@@ -79,7 +79,8 @@ impl Model {
         }
     }
 
-    pub fn create(&mut self, request: &CreateBlob, nodes: &[NodeId]) -> Result<CreatedUpload, Refusal> {
+    pub fn create(&mut self, request: &CreateUpload) -> Result<CreatedUpload, Refusal> {
+        let nodes = &request.nodes[..];
         let open = |upload: &&BlobNumber| self.uploads[*upload].is_open;
         if let Some(blob) = self.latest(request.nonce).as_ref().filter(open) {
             let upload = &self.uploads[blob];
@@ -101,7 +102,7 @@ impl Model {
         Ok(CreatedUpload { blob, replication: 3, first_group })
     }
 
-    pub fn resume(&mut self, request: &ResumeUpload) -> Result<FoundUpload, Refusal> {
+    pub fn resume(&mut self, request: &TakeOverUpload) -> Result<FoundUpload, Refusal> {
         let answer = |blob: BlobNumber, upload: &Upload| {
             let (groups, reported) = (upload.groups.len() as u32, upload.chunks.len() as u64);
             FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups, reported })
@@ -131,7 +132,8 @@ impl Model {
         upload.cloned().ok_or(Refusal::UploadGone)
     }
 
-    pub fn allocate(&mut self, request: &AllocateGroup, nodes: &[NodeId]) -> Result<Allocation, Refusal> {
+    pub fn allocate(&mut self, request: &PlaceGroup) -> Result<Allocation, Refusal> {
+        let nodes = &request.nodes[..];
         let mut upload = self.open(request.blob, request.nonce)?;
         upload.take(&request.reports)?;
         let place = request.group.0 as usize;
@@ -206,7 +208,8 @@ impl Model {
         if chunk.holders.iter().collect::<BTreeSet<_>>().len() < QUORUM {
             return Err(Refusal::CopiesLost);
         }
-        let (request, groups) = (create_request(u128::MAX, "small"), vec![Group(BTreeMap::from([(1, nodes)]))]);
+        let request = CreateUpload::new(create_request(u128::MAX, "small"), Vec::new(), RANDOM);
+        let groups = vec![Group(BTreeMap::from([(1, nodes)]))];
         let mut upload = Upload { request, is_open: false, groups, chunks: BTreeMap::new() };
         upload.take_chunk(GroupIndex(0), Epoch(1), chunk)?;
         self.uploads.insert(blob.number, upload);

@@ -45,16 +45,16 @@ impl Run {
                 let request = CreateBlob { target: target(path(NAMES[*name])), ..create_request((*nonce).into(), "a") };
                 let nodes = if *empty { vec![] } else { nodes.clone() };
                 let size_hint = if *empty { Some(0) } else { sized.then_some(SIZE) };
-                CreateUpload { request: CreateBlob { size_hint, ..request }, nodes, random: RANDOM }.into()
+                CreateUpload::new(CreateBlob { size_hint, ..request }, nodes, RANDOM).into()
             }
             Step::Resume { nonce, name, sized, target } => {
                 let request = resume_request((*nonce).into(), "a", if *sized { SIZE } else { 0 });
-                ResumeUpload { target: target(path(NAMES[*name])), ..request }.into()
+                TakeOverUpload { target: target(path(NAMES[*name])), ..request }.into()
             }
             Step::Allocate { nonce, group, raise, nodes, reports } => {
                 let request = allocate_request(blob(*nonce), (*nonce).into(), *group, 1 + raise);
                 let request = AllocateGroup { reports: told(*nonce, reports), ..request };
-                PlaceGroup { request, nodes: nodes.clone() }.into()
+                PlaceGroup::new(request, nodes.clone()).into()
             }
             Step::Commit { nonce, complete, size, expect, reports } => {
                 let upload = model.uploads.get(&blob(*nonce));

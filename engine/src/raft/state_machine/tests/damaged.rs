@@ -87,7 +87,7 @@ fn create(index: u64) -> LogEntry {
         size_hint: Some(0),
         replication: None,
     };
-    entry(index, CreateUpload { request, nodes: Vec::new(), random: index })
+    entry(index, CreateUpload::new(request, Vec::new(), index))
 }
 
 #[tokio::test]

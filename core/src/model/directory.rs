@@ -1,8 +1,9 @@
-//! Requests that add, move and remove the entries of directories.
+//! Changes that add, move and remove the entries of directories.
 
 use super::{FileAttributes, FileInfo, FilePath};
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Creates a directory. It stays when it is empty. If the directory
 /// exists, this replaces its attributes. A request without permissions does not change a directory that was created
@@ -76,6 +77,27 @@ pub enum MovedName {
     File(FileInfo),
     /// A directory was moved.
     Directory,
+}
+
+/// Why something is in the trash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RemovalReason {
+    /// The name was removed.
+    Deleted,
+    /// The name belongs to another file.
+    Replaced,
+    /// The file has kept its name, and all its bytes were replaced.
+    Overwritten,
+}
+
+impl fmt::Display for RemovalReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RemovalReason::Deleted => "deleted",
+            RemovalReason::Replaced => "replaced",
+            RemovalReason::Overwritten => "overwritten",
+        })
+    }
 }
 
 /// Ends the grace period of what is in the trash under some names. One request purges a limited number.

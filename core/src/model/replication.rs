@@ -1,4 +1,4 @@
-//! Requests about the number of copies of a file or directory.
+//! The number of copies of a file or directory.
 
 use super::FileTarget;
 use serde::{Deserialize, Serialize};
@@ -10,13 +10,6 @@ pub struct SetReplication {
     pub target: FileTarget,
     /// The number of copies; absent for that of the directories above, or of the cluster.
     pub copies: Option<u8>,
-}
-
-/// Reads the number of copies of a file or directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShowReplication {
-    /// The file or directory.
-    pub target: FileTarget,
 }
 
 /// The number of copies of a file, or of new files below a directory.

@@ -1,4 +1,4 @@
-//! The commit: the only request that gives bytes to a file. In one atomic step it can create a file, overwrite many ranges,
+//! The commit: the only change that gives bytes to a file. In one atomic step it can create a file, overwrite many ranges,
 //! make holes and change the size.
 //!
 //! | operation | upload | base | target | mode |
@@ -10,14 +10,14 @@
 //! | `O_TRUNC` and write | the written bytes | none | inode | `Replace` |
 //! | merge | the bytes of small extents | what was read | inode | `Merge` |
 
-use super::{AttributeChange, FileAttributes, FileInfo, FilePath, UploadedBytes};
+use super::{AttributeChange, FileAttributes, FileInfo, FilePath};
 use crate::id::{InodeId, Revision};
 use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
 
 /// Gives bytes to a file. `U` is the form of the upload, which the leader changes when it has checked the proofs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Commit<U = UploadedBytes> {
+pub struct Commit<U> {
     /// Has the bytes of those `ranges` that are not holes, one after the other. Absent if there are none.
     pub upload: Option<U>,
     /// Has the bytes outside of `ranges`, for `Replace` and `Merge`. Beyond its end, or without it, they are zero.

@@ -1,11 +1,94 @@
-//! Changes of the attributes of files and directories.
+//! The attributes of files and directories, and their changes.
 
-use super::{FileAttributes, FileMode, FileTarget};
+use super::FileTarget;
 use crate::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
 use crate::refusal::Refusal;
-use crate::time::FileTime;
+use crate::time::{FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+/// The attributes that a client can give to a file or directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FileAttributes {
+    /// The type of a file. It never changes, and is `Regular` for a directory.
+    pub file_type: FileType,
+    /// The modification time.
+    pub modified: FileTime,
+    /// The access time, if a client has set it. Reads do not change it.
+    pub accessed: Option<FileTime>,
+    /// The permissions. Absent if there was no source file.
+    pub mode: Option<FileMode>,
+    /// The owner. Absent unless a mount has set it.
+    pub owner: Option<FileOwner>,
+}
+
+/// What an inode is that is not a directory: inode(7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum FileType {
+    /// A file with bytes.
+    Regular,
+    /// A symbolic link. Its bytes are the target.
+    Symlink,
+    /// A named pipe.
+    Fifo,
+    /// The name of a socket.
+    Socket,
+    /// A character device with this number (`st_rdev`).
+    CharacterDevice(u64),
+    /// A block device with this number.
+    BlockDevice(u64),
+}
+
+/// The permissions of a file or directory, with the sticky, set-group-ID and set-user-ID bits: the lowest twelve bits of its mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "u32")]
+pub struct FileMode(u32);
+
+impl From<u32> for FileMode {
+    fn from(mode: u32) -> FileMode {
+        FileMode(mode & 0o7777)
+    }
+}
+
+impl FileMode {
+    /// Returns the mode without the bits that give privileges. Set-group-ID gives none unless the group can execute: inode(7).
+    #[must_use]
+    pub fn unprivileged(self) -> FileMode {
+        FileMode(self.0 & if self.0 & 0o010 == 0 { 0o3777 } else { 0o1777 })
+    }
+
+    /// Returns the mode without set-user-ID and set-group-ID, which let one user run a program as another one.
+    #[must_use]
+    pub fn without_set_id(self) -> FileMode {
+        FileMode(self.0 & 0o1777)
+    }
+}
+
+impl From<FileMode> for u32 {
+    fn from(mode: FileMode) -> u32 {
+        mode.0
+    }
+}
+
+impl Display for FileMode {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{:04o}", self.0)
+    }
+}
+
+impl From<WallTime> for FileAttributes {
+    /// Returns the attributes of content that has no source file and was written at this time.
+    fn from(written: WallTime) -> FileAttributes {
+        FileTime::from(written).into()
+    }
+}
+
+impl From<FileTime> for FileAttributes {
+    fn from(modified: FileTime) -> FileAttributes {
+        FileAttributes { file_type: FileType::Regular, modified, accessed: None, mode: None, owner: None }
+    }
+}
 
 /// The numeric user and group that own a file. Only mounts enforce permissions; the cluster does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,0 +1,29 @@
+//! The values that describe a change of the metadata and its result.
+//!
+//! **These types are a storage format.** The Raft log, the records of the state and the kept results of requests contain them.
+//! A change of their fields or variants needs a new stored version, and the old form must stay readable.
+//!
+//! Messages carry these values, and [`wire`](crate::wire) exports them next to the requests. The reverse never happens: nothing that
+//! is logged or stored contains a type of `wire`. If only the protocol has to change, add a type there, and convert it.
+
+pub(crate) mod attribute;
+pub(crate) mod cluster;
+pub(crate) mod commit;
+pub(crate) mod directory;
+pub(crate) mod entry;
+pub(crate) mod path;
+pub(crate) mod replica;
+pub(crate) mod replication;
+pub(crate) mod request_key;
+pub(crate) mod upload;
+
+pub use attribute::*;
+pub use cluster::*;
+pub use commit::*;
+pub use directory::*;
+pub use entry::*;
+pub use path::*;
+pub use replica::*;
+pub use replication::*;
+pub use request_key::*;
+pub use upload::*;

@@ -1,0 +1,68 @@
+//! What operators decide about the cluster: the modes of storage nodes, and the settings.
+
+use crate::id::NodeId;
+use crate::settings::SettingChange;
+use crate::time::ClusterTime;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What an operator has decided about a storage node. It does not depend on the node's health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeMode {
+    /// The node is used as usual.
+    #[default]
+    Active,
+    /// The node may be away. Its copies are not replaced while their chunks have a write quorum of other copies.
+    Maintenance {
+        /// When the node is active again, in cluster time.
+        until: ClusterTime,
+    },
+    /// The node is not chosen for new chunks, and its copies move to other nodes.
+    Draining,
+    /// The node is no longer a part of the cluster. Its copies do not count, and its data directory is refused.
+    Removed,
+}
+
+impl NodeMode {
+    /// Returns the mode at the cluster time `now`, when a maintenance may be over.
+    #[must_use]
+    pub fn at(self, now: ClusterTime) -> NodeMode {
+        match self {
+            NodeMode::Maintenance { until } if until <= now => NodeMode::Active,
+            mode => mode,
+        }
+    }
+
+    /// Returns true if the node stays in the cluster, so that it can get new chunks.
+    #[must_use]
+    pub fn stays(self) -> bool {
+        matches!(self, NodeMode::Active | NodeMode::Maintenance { .. })
+    }
+}
+
+impl fmt::Display for NodeMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NodeMode::Active => "active",
+            NodeMode::Maintenance { .. } => "maintenance",
+            NodeMode::Draining => "draining",
+            NodeMode::Removed => "removed",
+        })
+    }
+}
+
+/// Changes the mode of a storage node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNodeMode {
+    /// The id of the storage node.
+    pub node: NodeId,
+    /// The new mode.
+    pub mode: NodeMode,
+}
+
+/// Changes settings of the cluster: all requested ones or none. The reply has the settings after the change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeSettings {
+    /// The new values. There must be at least one, and each setting can appear only once.
+    pub changes: Vec<SettingChange>,
+}

@@ -1,0 +1,109 @@
+//! Describes files and directories, as the results of changes and of queries.
+
+use super::{ExtendedAttributes, FileAttributes};
+use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
+use crate::name::FileName;
+use crate::time::FileTime;
+use crate::unit::ChunkSize;
+use serde::{Deserialize, Serialize};
+
+/// The metadata of a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileInfo {
+    /// The identity of the file.
+    pub inode: InodeId,
+    /// The name in the request, or below the start directory of a listing. For a request with an id, a whole name that the file
+    /// has, or had last.
+    pub name: FileName,
+    /// The last change of its bytes.
+    pub commit: CommitNumber,
+    /// The size of the file in bytes.
+    pub size: u64,
+    /// The chunk size of the upload that created this version.
+    pub chunk_size: ChunkSize,
+    /// The number of copies that each chunk should have.
+    pub replication: u8,
+    /// The type, times, permissions and owner.
+    pub attributes: FileAttributes,
+    /// When anything about the inode changed last (ctime). It rises with every change, and cannot be set.
+    pub changed: FileTime,
+    /// Number of names; zero in the trash.
+    pub links: u32,
+    /// The blob, if it is the whole file.
+    pub blob: Option<BlobNumber>,
+    /// Otherwise the number of extents, which a reader has to list. Without both, all bytes are zero.
+    pub extents: u32,
+    /// The size of the blobs that this version keeps stored, in bytes. Overwritten bytes count, and holes do not.
+    pub stored_bytes: u64,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
+}
+
+impl FileInfo {
+    /// Returns the id of the bytes that this metadata describes.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        Revision { inode: self.inode, commit: self.commit }
+    }
+}
+
+/// A file or directory in a listing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ListEntry {
+    /// A file.
+    File(FileInfo),
+    /// A directory.
+    Directory(DirectoryInfo),
+}
+
+/// The metadata of a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryInfo {
+    /// The identity of the directory.
+    pub inode: InodeId,
+    /// The directory that contains it. That of the root is the root, and so is that of a directory in the trash.
+    pub parent: InodeId,
+    /// The name of the directory as in [`FileInfo::name`], without a slash at the end.
+    pub name: FileName,
+    /// Number of files and directories directly in the directory.
+    pub entries: u64,
+    /// Number of directories among these entries.
+    pub subdirectories: u64,
+    /// False if the directory exists only because of its entries, and disappears with the last one.
+    pub is_kept: bool,
+    /// The times, permissions and owner. The modification time rises when an entry is added or removed.
+    pub attributes: FileAttributes,
+    /// When anything about the inode changed last (ctime).
+    pub changed: FileTime,
+    /// The extended attributes.
+    pub extended: ExtendedAttributes,
+}
+
+impl ListEntry {
+    /// Returns the identity of the file or directory.
+    #[must_use]
+    pub fn inode(&self) -> InodeId {
+        match self {
+            ListEntry::File(info) => info.inode,
+            ListEntry::Directory(info) => info.inode,
+        }
+    }
+
+    /// Returns the size of the name and the extended attributes, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            ListEntry::File(info) => info.name.as_str().len() + info.extended.bytes(),
+            ListEntry::Directory(info) => info.name.as_str().len() + 1 + info.extended.bytes(),
+        }
+    }
+
+    /// Returns the whole name of the file or directory. The name of a directory ends with a slash.
+    #[must_use]
+    pub fn text(&self) -> String {
+        match self {
+            ListEntry::File(info) => info.name.to_string(),
+            ListEntry::Directory(info) => format!("{}/", info.name),
+        }
+    }
+}

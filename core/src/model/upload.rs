@@ -1,0 +1,60 @@
+//! What an upload is meant for, and which of its chunks are durable.
+
+use super::FilePath;
+use crate::checksum::Digest;
+use crate::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
+use crate::token::CopyProof;
+use serde::{Deserialize, Serialize};
+
+/// What an upload is meant for. It selects the number of copies, names the upload in listings, and lets a hopeless one fail
+/// early. Only the commit decides where the bytes go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UploadTarget {
+    /// A new file, whose name must be free.
+    Create(FilePath),
+    /// A new file, which may replace another one.
+    Replace(FilePath),
+    /// The end of the file with this name, or a new file.
+    Append(FilePath),
+    /// This file.
+    Inode(InodeId),
+}
+
+/// Reports chunks of one group that became durable in the same epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupReport {
+    /// The position of the group in its blob, from zero.
+    pub group: GroupIndex,
+    /// The epoch in which the chunks were written. Each new assignment of storage nodes starts an epoch.
+    pub epoch: Epoch,
+    /// The durable chunks. Each can appear only once.
+    pub chunks: Vec<ChunkReport>,
+}
+
+/// Reports that a chunk is durable on enough storage nodes, as confirmed by the node that received it from the client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkReport {
+    /// The position of the chunk in its blob, from zero.
+    pub index: ChunkIndex,
+    /// The length of the chunk in bytes.
+    pub length: u32,
+    /// The checksum of the chunk.
+    pub checksum: Digest,
+    /// The assigned storage nodes that have a durable copy of the chunk.
+    pub holders: Vec<NodeId>,
+    /// The proofs of these nodes, in the same order. The leader checks and removes them.
+    pub proofs: Vec<CopyProof>,
+}
+
+/// An open upload whose chunks are all durable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedUpload {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The random id of the upload, which proves that the caller owns it.
+    pub nonce: UploadNonce,
+    /// The size of the blob in bytes.
+    pub size: u64,
+    /// The chunks that became durable since the last request.
+    pub reports: Vec<GroupReport>,
+}

@@ -6,7 +6,7 @@ use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
     self, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
-    TakeOverUpload,
+    StateReader, StorageNodes, TakeOverUpload,
 };
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::quorum::WriteQuorum;
@@ -119,13 +119,7 @@ impl NamespaceArguments {
         if reports.is_empty() {
             return Ok(reports);
         }
-        let check = move |view: &StateView| {
-            // The proofs for an unknown blob cannot be checked, and its upload could be opened before the reports are applied.
-            if blob >= meta::counters(view)?.next_blob {
-                return Err(Refusal::UploadGone.into());
-            }
-            meta::check_reports(view, view.storage_nodes(), blob, reports.clone())
-        };
+        let check = move |view: &StateView| checked_reports(view, view.storage_nodes(), blob, reports.clone());
         self.placing(check).await
     }
 
@@ -151,9 +145,89 @@ impl NamespaceArguments {
     }
 }
 
+/// Checks the proofs of the reports, and removes them. Refuses a blob number that this state has not given out yet.
+fn checked_reports(
+    view: &dyn StateReader,
+    nodes: &StorageNodes,
+    blob: BlobNumber,
+    reports: Vec<GroupReport>,
+) -> Result<Vec<GroupReport>, MetadataError> {
+    // The proofs for an unknown blob cannot be checked, and its upload could be opened before the reports are applied.
+    if blob >= meta::counters(view)?.next_blob {
+        return Err(Refusal::UploadGone.into());
+    }
+    meta::check_reports(view, nodes, blob, reports)
+}
+
 /// Refuses requests with longer lists than the protocol allows.
 fn check_bounds(request: &AllocateGroup) -> Result<(), Refusal> {
     let within = request.excluded.len() <= dfs_core::limit::EXCLUDED_NODES_MAX
         && request.reports.len() <= dfs_core::limit::REPORT_GROUPS_MAX;
     if within { Ok(()) } else { Err(Refusal::Malformed) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_core::checksum::Digest;
+    use dfs_core::id::{ChunkIndex, ClusterId, Epoch, GroupIndex, UploadNonce};
+    use dfs_core::meta::{Entry, Initialise, Pairs, Proposal, StateError, StateOverlay};
+    use dfs_core::name::FileName;
+    use dfs_core::position::LeadershipId;
+    use dfs_core::settings::ClusterSettings;
+    use dfs_core::time::ClusterTime;
+    use dfs_core::token::TokenSecret;
+    use dfs_core::unit::ChunkSize;
+    use dfs_core::wire::metadata::{ChunkReport, UploadTarget};
+    use std::ops::Bound;
+
+    struct EmptyState;
+
+    impl StateReader for EmptyState {
+        fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+            Ok(None)
+        }
+
+        fn scan(&self, _: Bound<&[u8]>, _: Bound<&[u8]>, _: usize) -> Result<Pairs, StateError> {
+            Ok(Pairs::new())
+        }
+    }
+
+    fn apply(state: &mut StateOverlay<'_>, command: impl Into<Proposal>) {
+        let entry = Entry::new(ClusterTime(0), LeadershipId::default(), Caller::Cluster, command);
+        let applied = meta::apply(&*state, &entry).unwrap();
+        state.add(applied).unwrap();
+    }
+
+    /// Returns why a report of copies without proofs is refused, or `None` if it would be written to the log.
+    fn refusal_of_invented_copies(state: &StateOverlay<'_>, blob: BlobNumber) -> Option<Refusal> {
+        let (checksum, holders) = (Digest::of(b"a"), vec![NodeId(1), NodeId(2)]);
+        let chunk = ChunkReport { index: ChunkIndex(0), length: 1, checksum, holders, proofs: Vec::new() };
+        let report = GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: vec![chunk] };
+        match checked_reports(state, &StorageNodes::read(state).unwrap(), blob, vec![report]).err()? {
+            MetadataError::Refused(refusal) => Some(refusal),
+            MetadataError::State(error) => panic!("{error}"),
+        }
+    }
+
+    #[test]
+    fn reports_cannot_avoid_their_check_by_arriving_before_the_upload() {
+        let mut state = StateOverlay::new(&EmptyState);
+        let (settings, secret) = (ClusterSettings::default(), TokenSecret([1; 32]));
+        apply(&mut state, Initialise { cluster: ClusterId(1), settings, secret });
+        let blob = meta::counters(&state).unwrap().next_blob;
+        assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::UploadGone));
+
+        let request = CreateBlob {
+            nonce: UploadNonce(1),
+            target: UploadTarget::Create(FileName::new("a").unwrap().into()),
+            chunk_size: ChunkSize::default(),
+            replication: None,
+            size_hint: Some(0),
+            source_time: None,
+        };
+        apply(&mut state, CreateUpload::new(request, Vec::new(), 0));
+        assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::BadReport), "now the report is checked");
+        assert_eq!(refusal_of_invented_copies(&state, BlobNumber(blob.0 + 1)), Some(Refusal::UploadGone));
+    }
 }

@@ -27,6 +27,8 @@
 //! [`Client::upload`] and [`Client::download`] take options, such as the number of copies or the range to read. An
 //! upload reads its bytes from a [`Source`]: a file, a pipe, a reader, memory or a type of your own.
 //!
+//! The types in [`report`] describe files and the cluster for operators, and can be serialised as JSON.
+//!
 //! Deliberately absent: actors, databases, and everything that only the command line needs.
 
 mod admin;
@@ -44,6 +46,7 @@ mod memory;
 mod peer_health;
 mod progress;
 mod removal;
+pub mod report;
 mod restoring;
 mod settings;
 mod source;

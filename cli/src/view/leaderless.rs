@@ -6,11 +6,11 @@ use crate::command::failure::Failure;
 use crate::view::moment::span_ms;
 use crate::view::node_report::{self, NodeReport};
 use crate::view::table::{Table, labelled};
+use dfs_client::report::LeaderlessReport;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 
 /// What the metadata nodes report while the cluster has no leader.
 pub struct Leaderless {
@@ -106,16 +106,9 @@ impl Leaderless {
         format!("{table}\nThe state of storage nodes is unknown without a leader.\n")
     }
 
-    pub fn json(&self) -> Value {
-        json!({
-            "cluster": self.leadership.cluster.map(|cluster| cluster.id.to_string()),
-            "leader": null,
-            "term": self.leadership.term,
-            "applied_index": self.leadership.applied,
-            "cluster_time_ms": self.leadership.cluster_time.0,
-            "metadata": self.members.iter().map(node_report::json).collect::<Vec<_>>(),
-            "storage": null,
-        })
+    /// Returns the form for programs.
+    pub fn report(&self) -> LeaderlessReport {
+        LeaderlessReport::new(&self.leadership, self.members.iter().map(NodeReport::process).collect())
     }
 }
 
@@ -133,7 +126,7 @@ fn state(member: &NodeReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
     use crate::view::node_report::tests::{no_report, report};
     use dfs_core::id::ClusterId;
     use dfs_core::time::ClusterTime;
@@ -166,7 +159,7 @@ mod tests {
         assert!(screen.contains("storage    unknown without a leader\n"), "{screen}");
         let table = leaderless(1).table();
         assert!(table.contains("metadata-2  127.0.0.1:7001  no response\n"), "{table}");
-        let json = leaderless(1).json();
+        let json = value(&leaderless(1).report());
         assert!(json["leader"].is_null() && json["storage"].is_null(), "{json}");
         assert_documented("status and nodes without a leader", &[json]);
     }

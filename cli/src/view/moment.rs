@@ -1,16 +1,9 @@
 //! Formats and parses times and durations. Times are in UTC.
 
+use dfs_client::report::rfc3339;
 use dfs_core::time::FileTime;
 use dfs_core::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
-/// Formats a time as in RFC 3339, such as `2026-11-22T08:36:05.123Z`.
-pub fn rfc3339(time: impl Into<FileTime>) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.into().0));
-    time.ok().and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
-}
 
 /// Formats a time in UTC for people, such as `2026-11-22 08:36:05`.
 pub fn utc(time: impl Into<FileTime>) -> String {

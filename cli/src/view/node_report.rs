@@ -1,14 +1,13 @@
 //! What nodes report about themselves: their process, and the state of their actors (components that are restarted
 //! after a failure).
 
-use crate::view::json::merged;
 use crate::view::moment::span_ms;
 use crate::view::table::Table;
+use dfs_client::report::{ProcessReport, ProcessesReport};
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::{ActorInfo, NodeDescription};
 use futures_util::StreamExt;
-use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 /// Maximum number of nodes that are asked for their reports at the same time.
@@ -20,6 +19,13 @@ pub struct NodeReport {
     pub name: NodeName,
     pub address: SocketAddr,
     pub description: Result<NodeDescription, String>,
+}
+
+impl NodeReport {
+    /// Returns the form for programs.
+    pub fn process(&self) -> ProcessReport {
+        ProcessReport::new(self.name, self.address, self.description.as_ref().map_err(String::as_str))
+    }
 }
 
 /// Requests the report of one node, without retries.
@@ -65,39 +71,15 @@ pub fn last_failure(actor: &ActorInfo) -> Option<String> {
     Some(format!("{} ago: {}", span_ms(failure.ago_ms), failure.reason))
 }
 
-pub fn json(node: &NodeReport) -> Value {
-    let description = node.description.as_ref().ok();
-    let process = description.and_then(|description| description.process);
-    let actor = |actor: &ActorInfo| {
-        json!({
-            "name": actor.name,
-            "running": actor.running,
-            "restarts": actor.restarts,
-            "last_failure_ms": actor.last_failure.as_ref().map(|failure| failure.ago_ms),
-            "last_failure": actor.last_failure.as_ref().map(|failure| failure.reason.as_str()),
-        })
-    };
-    let identity = json!({ "name": node.name.to_string(), "address": node.address.to_string() });
-    let report = json!({
-        "responding": description.is_some(),
-        "error": node.description.as_ref().err(),
-        "ready": description.map(|description| description.ready),
-        "votes": description.and_then(|description| description.votes),
-        "version": description.map(|description| description.build.as_str()),
-        "uptime_ms": description.map(|description| description.uptime_ms),
-        "cpu_ms": process.map(|process| process.cpu_ms),
-        "memory_bytes": process.map(|process| process.resident_bytes),
-        "memory_peak_bytes": process.map(|process| process.resident_peak_bytes),
-        "metrics": description.and_then(|description| description.metrics).map(|address| address.to_string()),
-        "actors": description.map(|description| description.actors.iter().map(actor).collect::<Vec<_>>()),
-    });
-    merged(identity, report)
+/// Returns the reports of these nodes in the form for programs.
+pub fn processes(nodes: &[NodeReport]) -> ProcessesReport {
+    ProcessesReport { nodes: nodes.iter().map(NodeReport::process).collect() }
 }
 
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
     use dfs_core::id::Role;
     use dfs_core::wire::metadata::{ActorFailure, NodeWork, ProcessUsage};
 
@@ -143,8 +125,8 @@ pub mod tests {
         let lines: Vec<&str> = shown.lines().collect();
         assert!(lines[1].ends_with("RaftActor  running         2  1 min 1 s ago: disk full"), "{shown}");
         assert!(lines[2].starts_with("storage-1   ?") && lines[2].ends_with("no response"), "{shown}");
-        let silent = json(&nodes[1]);
+        let silent = value(&nodes[1].process());
         assert!(silent["responding"] == false && silent["ready"].is_null() && silent["actors"].is_null(), "{silent}");
-        assert_documented("status --actors", &[json!({ "nodes": nodes.each_ref().map(json) })]);
+        assert_documented("status --actors", &[value(&processes(&nodes))]);
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
-use serde_json::Value;
+use crate::view::json;
+use serde::Serialize;
 use std::fmt::Display;
 use std::io::Write;
 
@@ -17,9 +18,13 @@ pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     output.write_all(bytes).and_then(|()| output.flush()).map_err(|cause| Failure::output(&cause))
 }
 
-/// Prints indented JSON if `as_json` is true, and text otherwise.
-pub fn show(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
-    if as_json { print(format_args!("{:#}\n", json())) } else { print(text()) }
+/// Prints a report as indented JSON if `as_json` is true, and text otherwise.
+pub fn show<R: Serialize>(
+    as_json: bool,
+    report: impl FnOnce() -> R,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    if as_json { print(json::indented(&report()) + "\n") } else { print(text()) }
 }
 
 /// Prints one line to standard error. Ignores write errors.
@@ -35,13 +40,13 @@ pub struct JsonLines {
 }
 
 impl JsonLines {
-    pub fn print(&mut self, value: &Value) {
-        self.write(&mut std::io::stdout().lock(), value);
+    pub fn print(&mut self, report: &impl Serialize) {
+        self.write(&mut std::io::stdout().lock(), report);
     }
 
-    fn write(&mut self, output: &mut impl Write, value: &Value) {
+    fn write(&mut self, output: &mut impl Write, report: &impl Serialize) {
         if self.failure.is_none() {
-            let written = writeln!(output, "{value}").and_then(|()| output.flush());
+            let written = writeln!(output, "{}", json::line(report)).and_then(|()| output.flush());
             self.failure = written.map_err(|cause| Failure::output(&cause)).err();
         }
     }
@@ -76,7 +81,7 @@ mod tests {
     fn a_closed_pipe_does_not_change_the_outcome_of_the_work() {
         let closed = || {
             let (mut lines, mut output) = (JsonLines::default(), Output(2, io::ErrorKind::BrokenPipe, Vec::new()));
-            (0..3).for_each(|_| lines.write(&mut output, &Value::from(7)));
+            (0..3).for_each(|_| lines.write(&mut output, &7));
             assert_eq!(output.2, b"7\n");
             lines
         };
@@ -84,7 +89,7 @@ mod tests {
         let failed = Failure::new(Exit::Integrity, "1 of 2 files were not downloaded");
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
         let mut lines = JsonLines::default();
-        lines.write(&mut Output(0, io::ErrorKind::StorageFull, Vec::new()), &Value::from(7));
+        lines.write(&mut Output(0, io::ErrorKind::StorageFull, Vec::new()), &7);
         assert_eq!(lines.conclude(Ok(())).unwrap_err().exit, Exit::LocalFile);
     }
 }

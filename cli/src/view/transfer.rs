@@ -5,9 +5,9 @@ use crate::command::failure::Failure;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
+use dfs_client::report::{TransferReport, TransferTotalsReport};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -66,16 +66,17 @@ pub struct FileResult<'a> {
 }
 
 impl FileResult<'_> {
-    pub fn json(&self) -> Value {
-        json!({
-            "outcome": self.result.as_ref().map_or("failed", |transferred| transferred.outcome.word()),
-            "name": self.name.map(FileName::as_str),
-            "path": self.path.map(|path| path.to_string_lossy().into_owned()),
-            "id": self.id.map(|id| id.0),
-            "bytes": self.bytes,
-            "resumed_bytes": self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),
-            "error": self.result.as_ref().err().map(|failure| failure.message.as_str()),
-        })
+    /// Returns the form for programs.
+    pub fn report(&self) -> TransferReport {
+        TransferReport {
+            outcome: self.result.as_ref().map_or("failed", |transferred| transferred.outcome.word()),
+            name: self.name.cloned(),
+            path: self.path.map(|path| path.to_string_lossy().into_owned()),
+            id: self.id,
+            bytes: self.bytes,
+            resumed_bytes: self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),
+            error: self.result.as_ref().err().map(|failure| failure.message.clone()),
+        }
     }
 }
 
@@ -131,7 +132,7 @@ impl TransferTotals {
             }
         }
         if let Some(lines) = &mut self.lines {
-            lines.print(&file.json());
+            lines.print(&file.report());
         }
     }
 
@@ -163,23 +164,23 @@ impl TransferTotals {
         lines.conclude(stopped.map_or_else(|| self.verdict(), Err))
     }
 
-    fn json(&self, stopped: Option<&Failure>) -> Value {
-        json!({
-            "done": self.done,
-            "unchanged": self.unchanged,
-            "skipped": self.skipped_links + self.skipped_devices,
-            "failed": self.failed,
-            "bytes": self.bytes,
-            "resumed_bytes": self.resumed_bytes,
-            "error": stopped.map(|failure| failure.message.as_str()),
-        })
+    fn report(&self, stopped: Option<&Failure>) -> TransferTotalsReport {
+        TransferTotalsReport {
+            done: self.done,
+            unchanged: self.unchanged,
+            skipped: self.skipped_links + self.skipped_devices,
+            failed: self.failed,
+            bytes: self.bytes,
+            resumed_bytes: self.resumed_bytes,
+            error: stopped.map(|failure| failure.message.clone()),
+        }
     }
 
     /// Prints the totals as the last line of JSON, and returns the printer. Prints nothing and returns `None` without
     /// `--json`, or if the totals were already printed.
     fn print_totals(&mut self, stopped: Option<&Failure>) -> Option<JsonLines> {
         let mut lines = self.lines.take()?;
-        lines.print(&self.json(stopped));
+        lines.print(&self.report(stopped));
         Some(lines)
     }
 
@@ -205,7 +206,7 @@ impl Drop for TransferTotals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
 
     fn totals(exits: &[Exit]) -> TransferTotals {
         let mut totals = TransferTotals::new(TransferOutcome::Downloaded, false);
@@ -237,7 +238,7 @@ mod tests {
         for outcome in [TransferOutcome::Linked, TransferOutcome::SkippedLink, TransferOutcome::SkippedDevice] {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &Ok(outcome.into()) });
         }
-        let json = totals.json(None);
+        let json = value(&totals.report(None));
         assert_eq!((&json["done"], &json["skipped"], &json["bytes"]), (&2.into(), &2.into(), &7.into()));
     }
 
@@ -245,14 +246,14 @@ mod tests {
     fn a_file_is_printed_with_the_same_fields_whatever_its_result() {
         let name = FileName::new("a/b").unwrap();
         let printed = |result: &Result<Transferred, Failure>| {
-            FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.json()
+            value(&FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.report())
         };
         let uploaded = printed(&Ok(Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes: 1 }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
         let failed = printed(&Err(Failure::new(Exit::NotFound, "none")));
         assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");
         for file in [uploaded, failed] {
-            assert_documented("upload and download", &[file, totals(&[]).json(None)]);
+            assert_documented("upload and download", &[file, value(&totals(&[]).report(None))]);
         }
     }
 }

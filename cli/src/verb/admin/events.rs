@@ -4,13 +4,14 @@ use super::nodes::mode::parse_storage_node;
 use crate::command::connect::ClusterArgs;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::moment::{rfc3339, utc};
+use crate::view::json;
+use crate::view::moment::utc;
 use crate::view::output::print;
 use clap::Args;
 use dfs_client::ErrorKind;
+use dfs_client::report::EventReport;
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::Event;
-use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -54,7 +55,9 @@ impl EventsArgs {
                     first = events.last().map_or(first, |(last, _)| last + 1);
                     events.retain(|(_, event)| self.node.is_none_or(|node| event.node == Some(node.id)));
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
-                        print(if self.json { json(*number, event).to_string() } else { line(event) } + "\n")?;
+                        print(
+                            if self.json { json::line(&EventReport::new(*number, event)) } else { line(event) } + "\n",
+                        )?;
                     }
                     if !self.follow {
                         return Ok(());
@@ -71,18 +74,14 @@ pub fn line(event: &Event) -> String {
     format!("{}  {:<9}  {}", utc(event.at), event.kind, event.text)
 }
 
-fn json(number: u64, event: &Event) -> Value {
-    let node = event.node.map(|node| NodeName::storage(node).to_string());
-    json!({ "number": number, "time": rfc3339(event.at), "kind": event.kind, "node": node, "text": event.text })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::view::json::tests::{assert_documented, value};
 
     #[test]
     fn the_json_is_documented() {
         let event = Event { at: dfs_core::time::WallTime(0), kind: String::new(), node: None, text: String::new() };
-        crate::view::json::tests::assert_documented("events", &[json(0, &event)]);
+        assert_documented("events", &[value(&EventReport::new(0, &event))]);
     }
 }

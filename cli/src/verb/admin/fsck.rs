@@ -4,14 +4,12 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json::merged;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
-use dfs_core::id::NodeName;
+use dfs_client::report::{FsckReport, unchecked_nodes};
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
-use serde_json::{Value, json};
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use std::collections::BTreeMap;
 
 /// Maximum number of files that are listed.
@@ -49,11 +47,12 @@ impl FsckArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 // In this order, a node that finishes its check meanwhile is still named.
-                let unchecked = unchecked(&client.admin().nodes().await?.storage);
+                let unchecked = unchecked_nodes(&client.admin().nodes().await?.storage);
                 Ok((unchecked, client.admin().count_copies(None, add).await?))
             },
         )?;
-        show(self.json, || json(totals, &files, &unchecked), || text(totals, &files, &unchecked))?;
+        let report = || FsckReport::new(totals, &files, files.len() == FILES_MAX, &unchecked);
+        show(self.json, report, || text(totals, &files, &unchecked))?;
         let have = |chunks| count(chunks, "chunk has", "chunks have");
         match (totals.unavailable, totals.under_replicated) {
             (0, 0) => Ok(()),
@@ -63,13 +62,6 @@ impl FsckArgs {
                 .hint("`dfs-cli why NAME` shows where the copies were, and what to do")),
         }
     }
-}
-
-/// Returns the names of the storage nodes whose copies may count although they are missing.
-fn unchecked(nodes: &[StorageNodeInfo]) -> Vec<String> {
-    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
-    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
-    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
 }
 
 fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> String {
@@ -91,30 +83,15 @@ fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked:
     )
 }
 
-fn json(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> Value {
-    let lacking = |totals: &ChunkTotals| {
-        json!({
-            "under_replicated_chunks": totals.under_replicated,
-            "unavailable_chunks": totals.unavailable,
-            "misplaced_chunks": totals.misplaced,
-        })
-    };
-    let listed: Vec<Value> =
-        files.iter().map(|(name, file)| merged(json!({ "name": name.as_str() }), lacking(file))).collect();
-    merged(
-        lacking(&totals),
-        json!({ "chunks": totals.chunks, "copies": totals.copies, "truncated": files.len() == FILES_MAX, "unchecked_nodes": unchecked, "files": listed }),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
 
     #[test]
     fn the_json_is_documented() {
         let files = BTreeMap::from([(FileName::new("a").unwrap(), ChunkTotals::default())]);
-        assert_documented("fsck", &[json(ChunkTotals::default(), &files, &["storage-1".to_owned()])]);
+        let report = FsckReport::new(ChunkTotals::default(), &files, false, &["storage-1".to_owned()]);
+        assert_documented("fsck", &[value(&report)]);
     }
 }

@@ -7,7 +7,6 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json;
 use crate::view::leaderless::{self, Leaderless};
 use crate::view::moment::span_ms;
 use crate::view::output::show;
@@ -15,10 +14,10 @@ use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use detail::Detail;
 use dfs_client::ClusterNodes;
+use dfs_client::report::NodesReport;
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeMode, StorageNodeInfo};
-use serde_json::json;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -67,20 +66,15 @@ impl NodesArgs {
                 let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
-                        let show = |known: &Leaderless| show(self.json, || known.json(), || known.table());
+                        let show = |known: &Leaderless| show(self.json, || known.report(), || known.table());
                         return Err(leaderless::explain(client, error, show).await);
                     }
                 };
                 if let Some(name) = self.node {
                     let detail = Detail::fetch(client, &nodes, name).await?;
-                    return show(self.json, || detail.json(), || detail.screen());
+                    return show(self.json, || detail.report(), || detail.screen());
                 }
-                let json = || {
-                    let metadata: Vec<_> = nodes.metadata.iter().map(json::metadata_node).collect();
-                    let storage: Vec<_> = nodes.storage.iter().map(json::storage_node).collect();
-                    json!({ "metadata": metadata, "storage": storage })
-                };
-                show(self.json, json, || tables(&nodes))
+                show(self.json, || NodesReport::from(&nodes), || tables(&nodes))
             },
         )
     }
@@ -159,7 +153,7 @@ pub fn state(node: &StorageNodeInfo) -> String {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
     use dfs_core::id::{Incarnation, NodeId, StoreId};
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::{Health, StorageLoad};
@@ -222,10 +216,6 @@ pub mod tests {
              storage-2  127.0.0.1:7102  unknown                     4      ?      ?        ?\n\
              storage-3  127.0.0.1:7102  alive, read-only            4  5 MiB  1 GiB        3\n"
         );
-        let json = json!({
-            "metadata": [json::metadata_node(&nodes.metadata[0])],
-            "storage": [json::storage_node(&nodes.storage[1])],
-        });
-        assert_documented("nodes", &[json]);
+        assert_documented("nodes", &[value(&NodesReport::from(&nodes))]);
     }
 }

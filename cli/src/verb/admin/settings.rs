@@ -6,10 +6,8 @@ use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use clap::{Args, Subcommand};
-use dfs_core::settings::{
-    CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingChange, SettingKey, SettingUnit, write_quorum,
-};
-use serde_json::{Value, json};
+use dfs_client::report::SettingsReport;
+use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings, SettingChange, SettingKey, write_quorum};
 use std::collections::BTreeSet;
 
 const EXAMPLES: &str = "\
@@ -73,7 +71,7 @@ impl SettingsArgs {
                 |world| cluster.client(world),
                 async |_, client| {
                     let settings = client.admin().settings().await?;
-                    show(json, || settings_json(&settings), || screen(&settings))
+                    show(json, || SettingsReport::from(&settings), || screen(&settings))
                 },
             ),
             SettingsVerb::Set { changes, quiet, force, cluster } => {
@@ -117,33 +115,10 @@ fn screen(settings: &ClusterSettings) -> String {
     text + &format!("\nAn upload succeeds once {quorum} of {copies} copies of every chunk are durable.\n")
 }
 
-fn settings_json(settings: &ClusterSettings) -> Value {
-    let setting = |setting: &ClusterSetting| {
-        let unit = match setting.unit {
-            SettingUnit::Count => "count",
-            SettingUnit::Milliseconds => "ms",
-        };
-        json!({
-            "key": setting.name,
-            "value": settings.get(setting.key),
-            "default": setting.default(),
-            "unit": unit,
-            "min": setting.min,
-            "max": setting.max,
-            "constraint": setting.relation,
-            "description": setting.about,
-        })
-    };
-    json!({
-        "settings": CLUSTER_SETTINGS.iter().map(setting).collect::<Vec<_>>(),
-        "write_quorum": write_quorum(settings.replication),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
 
     #[test]
     fn the_operators_manual_has_every_setting_of_the_cluster() {
@@ -161,7 +136,7 @@ mod tests {
         let screen = screen(&settings);
         assert!(screen.contains("dead_after_ms = 90 s (default: 30 s)\n"), "{screen}");
         assert!(screen.contains("2 of 2 copies"), "{screen}");
-        let json = settings_json(&settings);
+        let json = value(&SettingsReport::from(&settings));
         let setting = &json["settings"][3];
         assert_eq!((&setting["key"], &setting["value"]), (&"dead_after_ms".into(), &90_000.into()));
         assert_eq!((&setting["default"], &setting["unit"]), (&30_000.into(), &"ms".into()));

@@ -11,16 +11,15 @@ use crate::view::output::{note, show};
 use crate::view::table::{count, labelled};
 use clap::Args;
 use dfs_client::Client;
-use dfs_core::health::Severity;
+use dfs_client::report::{SpaceStatus, StatusReport, health_word};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::location::LEVELS;
 use dfs_core::repair::RepairSummary;
 use dfs_core::settings::SettingKey;
-use dfs_core::time::{ClusterTime, WallTime, whole_milliseconds};
+use dfs_core::time::{ClusterTime, WallTime};
 use dfs_core::unit::{ByteCount, Milliseconds};
 use dfs_core::wire::metadata::{ClusterSummary, Health, MetadataNodeInfo, NodeMode, UnhealthyNode};
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -60,10 +59,10 @@ impl StatusArgs {
                     Ok(summary) => {
                         warn_of_expiry(client, world.wall_clock.now()).await;
                         let listen_ms = client.admin().settings().await?.dead_after_ms;
-                        show(self.json, || json(&summary), || screen(&summary, listen_ms))
+                        show(self.json, || StatusReport::from(&summary), || screen(&summary, listen_ms))
                     }
                     Err(error) => {
-                        let show = |known: &Leaderless| show(self.json, || known.json(), || known.screen());
+                        let show = |known: &Leaderless| show(self.json, || known.report(), || known.screen());
                         Err(leaderless::explain(client, error, show).await)
                     }
                 }
@@ -72,8 +71,7 @@ impl StatusArgs {
     }
 
     fn show_actors(&self, nodes: &[NodeReport]) -> Result<(), Failure> {
-        let json = || json!({ "nodes": nodes.iter().map(node_report::json).collect::<Vec<_>>() });
-        show(self.json, json, || node_report::actors_table(nodes))
+        show(self.json, || node_report::processes(nodes), || node_report::actors_table(nodes))
     }
 }
 
@@ -124,11 +122,7 @@ fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
 /// Returns the verdict on the cluster, followed by one line for each problem.
 fn health(summary: &ClusterSummary) -> String {
     let problems = summary.problems.iter().map(|problem| format!("\n{}: {problem}", problem.severity().word()));
-    verdict(summary).to_owned() + &problems.collect::<String>()
-}
-
-fn verdict(summary: &ClusterSummary) -> &'static str {
-    summary.severity().map_or("ok", Severity::word)
+    health_word(summary).to_owned() + &problems.collect::<String>()
 }
 
 /// Describes the space for files, what limits it, and the space of the disks.
@@ -140,17 +134,13 @@ fn space(summary: &ClusterSummary) -> String {
     let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
     text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
     if !usable.limited_by.is_empty() {
-        let (nodes, stranded) = (limiting_nodes(summary).join(", "), ByteCount(usable.stranded_bytes));
+        let (nodes, stranded) = (SpaceStatus::from(usable).limited_by.join(", "), ByteCount(usable.stranded_bytes));
         text += &format!(
             "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
             summary.replication
         );
     }
     text
-}
-
-fn limiting_nodes(summary: &ClusterSummary) -> Vec<String> {
-    summary.usable.limited_by.iter().map(|node| NodeName::storage(*node).to_string()).collect()
 }
 
 /// Returns the numbers of failure domains, and the smallest kind of which there are too few for all copies.
@@ -298,96 +288,6 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
         text += &format!("\n{} waiting: {reason}", chunks(*number));
     }
     text + "\n" + &scan
-}
-
-fn json(summary: &ClusterSummary) -> Value {
-    let unhealthy = |node: &UnhealthyNode| {
-        json!({
-            "name": NodeName::storage(node.address.node).to_string(),
-            "address": node.address.address.to_string(),
-            "state": node.health.to_string(),
-            "state_for_ms": node.changed.map(|change| whole_milliseconds(summary.cluster_time.since(change.at))),
-            "cause": node.changed.map(|change| change.cause.to_string()),
-            "last_contact_ms": node.silent_ms,
-            "mode": node.mode.to_string(),
-            "read_only": node.refuses_chunks,
-            "slow": node.slow,
-            "unreachable": node.unreachable.is_some(),
-        })
-    };
-    let metadata_names = |is_listed: fn(&&MetadataNodeInfo) -> bool| -> Vec<String> {
-        let nodes = summary.metadata_troubled.iter().filter(is_listed);
-        nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect()
-    };
-    let has_storage = summary.storage_alive > 0;
-    let repair = &summary.repair;
-    let waiting = repair.held_back.iter();
-    let waiting = waiting.map(|(reason, chunks)| json!({ "reason": reason.to_string(), "chunks": chunks }));
-    let problems = summary.problems.iter().map(|problem| {
-        json!({ "kind": problem.kind(), "severity": problem.severity().word(), "message": problem.to_string() })
-    });
-    json!({
-        "cluster": summary.cluster.to_string(),
-        "health": verdict(summary),
-        "problems": problems.collect::<Vec<_>>(),
-        "leader": {
-            "name": NodeName::metadata(summary.leader.node).to_string(),
-            "address": summary.leader.address.to_string(),
-            "term": summary.term,
-            "applied_index": summary.applied,
-        },
-        "metadata": {
-            "nodes": summary.metadata_nodes,
-            "responding": summary.metadata_responding,
-            "not_responding": metadata_names(|node| !node.responds()),
-            "catching_up": metadata_names(|node| node.responds() && !node.votes),
-            "differing": metadata_names(|node| node.differs),
-        },
-        "storage": {
-            "nodes": summary.storage_nodes,
-            "alive": summary.storage_alive,
-            "suspect": summary.storage_suspect,
-            "dead": summary.storage_dead,
-            "unhealthy": summary.storage_troubled.iter().map(unhealthy).collect::<Vec<_>>(),
-            "unhealthy_omitted": summary.storage_troubled_more,
-        },
-        "backups": { "nodes": summary.backups, "latest_age_ms": summary.backup_age_ms },
-        "files": summary.files,
-        "file_bytes": summary.file_bytes,
-        "open_uploads": summary.open_uploads,
-        "restorable_bytes": summary.restorable_bytes,
-        "pending_deletion_bytes": summary.pending_deletion_bytes,
-        "unknown_bytes": summary.unknown_bytes,
-        "deletion_waits_for": summary.freeing_waits.map(|wait| wait.to_string()),
-        "capacity_bytes": has_storage.then_some(summary.capacity_bytes),
-        "available_bytes": has_storage.then_some(summary.available_bytes),
-        "usable": has_storage.then(|| json!({
-            "total_bytes": summary.usable.total_bytes,
-            "free_bytes": summary.usable.free_bytes,
-            "stranded_bytes": summary.usable.stranded_bytes,
-            "limited_by": limiting_nodes(summary),
-        })),
-        "replication": summary.replication,
-        "domains": { "zones": summary.domains[0], "racks": summary.domains[1], "hosts": summary.domains[2] },
-        "balance": { "state": repair.balance.state.word(), "moves": repair.balance.moves, "bytes": repair.balance.bytes },
-        "pending_copies": summary.pending_copies,
-        "repair": repair.listened.then(|| json!({
-            "last_scan_ms": repair.swept.map(whole_milliseconds),
-            "under_replicated_chunks": repair.chunks_below,
-            "under_replicated_files": repair.files_below,
-            "unavailable_chunks": repair.chunks_unavailable,
-            "unavailable_files": repair.files_unavailable,
-            "missing_copies": repair.copies_missing,
-            "missing_bytes": repair.bytes_missing,
-            "truncated": repair.more,
-            "copies_in_progress": repair.copies_under_way,
-            "copies_made": repair.copies_made,
-            "copies_failed": repair.orders_failed,
-            "eta_ms": repair.eta.map(whole_milliseconds),
-            "waiting": waiting.collect::<Vec<_>>(),
-        })),
-        "cluster_time_ms": summary.cluster_time.0,
-    })
 }
 
 #[cfg(test)]

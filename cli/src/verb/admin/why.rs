@@ -51,7 +51,7 @@ type Answer = Vec<(&'static str, String)>;
 impl WhyArgs {
     pub fn run(self) -> Result<(), Failure> {
         let answer = run_with_client(|world| self.cluster.client(world), async |_, client| self.answer(client).await)?;
-        let json = || answer.iter().map(|(label, text)| (*label, Value::from_iter(text.lines()))).collect();
+        let json = || answer.iter().map(|(label, text)| (*label, Value::from_iter(text.lines()))).collect::<Value>();
         show(self.json, json, || labelled(answer.iter().filter(|(_, text)| !text.is_empty()).cloned()))
     }
 

@@ -9,6 +9,7 @@ use crate::view::json;
 use crate::view::output::print;
 use crate::view::progress::ProgressDisplay;
 use clap::Args;
+use dfs_client::report::FileReport;
 use dfs_client::{ClientError, PipeSource, Replace, Source, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -62,7 +63,7 @@ impl AppendArgs {
                 self.append(&world, source, request).await?
             };
             progress.finish("appended to");
-            if self.json { print(format_args!("{}\n", json::file(&grown))) } else { Ok(()) }
+            if self.json { print(format_args!("{}\n", json::line(&FileReport::from(&grown)))) } else { Ok(()) }
         })
         .map_err(|failure| match failure.exit {
             Exit::Interrupted => self.with_doubt(failure),

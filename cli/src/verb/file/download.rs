@@ -170,7 +170,7 @@ impl Download<'_> {
         };
         if arguments.json {
             let mut lines = JsonLines::default();
-            lines.print(&self.file_result(name, found.as_ref().ok(), out, &result).json());
+            lines.print(&self.file_result(name, found.as_ref().ok(), out, &result).report());
             return lines.conclude(result.map(drop));
         }
         match (result?.outcome, out) {

@@ -9,6 +9,7 @@ use crate::view::moment::{span_ms, utc};
 use crate::view::output::print;
 use crate::view::table::Table;
 use clap::Args;
+use dfs_client::report::{DeletedFileReport, EntryReport, OpenUploadReport, chunk_count};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
@@ -18,7 +19,6 @@ use dfs_core::wire::metadata::{
     DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, OpenUpload,
     RemovalReason, UploadList,
 };
-use serde_json::Value;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -57,7 +57,7 @@ pub struct ListArgs {
 struct Format<R, const N: usize> {
     /// Names of two JSON fields: the list of rows, and whether the limit left out any rows.
     fields: (&'static str, &'static str),
-    json: fn(&R) -> Value,
+    json: fn(&R) -> String,
     table: fn(&[R]) -> Table<N>,
     if_none: &'static str,
 }
@@ -89,7 +89,7 @@ impl ListArgs {
         };
         let format = Format {
             fields: ("deleted_files", "more"),
-            json: json::deleted_file,
+            json: |file: &DeletedFile| json::line(&DeletedFileReport::from(file)),
             table: deleted_table,
             if_none: "no deleted files",
         };
@@ -114,7 +114,12 @@ impl ListArgs {
             }
             Ok((entries, next))
         };
-        let format = Format { fields: ("entries", "more"), json: json::entry, table: entry_table, if_none: "no files" };
+        let format = Format {
+            fields: ("entries", "more"),
+            json: |entry: &ListEntry| json::line(&EntryReport::from(entry)),
+            table: entry_table,
+            if_none: "no files",
+        };
         self.print_pages(&format, entries, if self.json { "{" } else { "" }).await?;
         if self.all {
             let uploads = async |after: Option<&(FileName, BlobNumber)>, limit| {
@@ -125,7 +130,7 @@ impl ListArgs {
             };
             let format = Format {
                 fields: ("open_uploads", "more_open_uploads"),
-                json: json::open_upload,
+                json: |upload: &OpenUpload| json::line(&OpenUploadReport::from(upload)),
                 table: upload_table,
                 if_none: "no open uploads",
             };
@@ -153,7 +158,7 @@ impl ListArgs {
             let more = next.is_some() && next != position;
             let is_last = left == 0 || !more;
             if !page.is_empty() || is_first && is_last {
-                let rows = || page.iter().map(|row| (format.json)(row).to_string()).collect::<Vec<_>>().join(",\n");
+                let rows = || page.iter().map(format.json).collect::<Vec<_>>().join(",\n");
                 print(match (is_first, self.json) {
                     (true, true) => format!("{opening}\"{rows_field}\":[\n{}", rows()),
                     (true, false) if page.is_empty() => format!("{opening}{}\n", format.if_none),
@@ -180,7 +185,7 @@ fn entry_table(entries: &[ListEntry]) -> Table<6> {
             ListEntry::File(file) => table.row([
                 &file.inode,
                 &ByteCount(file.size),
-                &json::chunks(file).map_or("-".to_owned(), |chunks| chunks.to_string()),
+                &chunk_count(file).map_or("-".to_owned(), |chunks| chunks.to_string()),
                 &file.replication,
                 &utc(file.attributes.modified),
                 &file.name,
@@ -225,7 +230,7 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::{assert_documented, directory_info, file_info, trash_item};
+    use crate::view::json::tests::{assert_documented, directory_info, file_info, trash_item, value};
     use dfs_core::time::WallTime;
     use dfs_core::unit::ChunkSize;
     use dfs_core::wire::metadata::FileInfo;
@@ -242,7 +247,7 @@ mod tests {
               -        -       -       -  -                    photos/2026/\n \
               7  4.0 MiB       2       3  2026-11-22 08:36:05  photos/cat.jpg\n"
         );
-        let json = entries.each_ref().map(json::entry);
+        let json = entries.each_ref().map(|entry| value(&EntryReport::from(entry)));
         assert_eq!(json[0], json!({ "type": "directory", "name": "photos/2026/", "entries": 3 }));
         assert_eq!((&json[1]["type"], &json[1]["modified"]), (&"file".into(), &"2026-11-22T08:36:05Z".into()));
         assert_documented("list", &[json!({ "entries": json, "more": false })]);
@@ -264,7 +269,7 @@ mod tests {
                 "7@230  2 KiB  overwritten 4 min 10 s ago  1 h 0 min       photos/cat.jpg",
             ]
         );
-        let json = files.each_ref().map(json::deleted_file);
+        let json = files.each_ref().map(|file| value(&DeletedFileReport::from(file)));
         assert_eq!(json.each_ref().map(|item| &item["reason"]), ["deleted", "deleted", "replaced", "overwritten"]);
         assert_eq!((&json[0]["type"], &json[3]["revision"]), (&"directory".into(), &"7@230".into()));
         assert_documented("list --deleted", &[json!({ "deleted_files": json, "more": false })]);
@@ -289,7 +294,7 @@ mod tests {
                 "   9  unknown                3  4 min 10 s  a",
             ]
         );
-        let uploads = [json::open_upload(&unsized_)];
+        let uploads = [value(&OpenUploadReport::from(&unsized_))];
         assert!(uploads[0]["size_bytes"].is_null());
         let json = json!({ "entries": [], "more": false, "open_uploads": uploads, "more_open_uploads": false });
         assert_documented("list --all", &[json]);

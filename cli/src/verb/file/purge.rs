@@ -5,16 +5,17 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
+use crate::view::json;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::report::PurgeReport;
 use dfs_client::{Client, ClientError, Removal};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{ListDeleted, Purged};
 use dfs_transport::world::World;
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,7 +69,7 @@ impl PurgeArgs {
         let purged =
             run_with_client(|world| self.cluster.client(world), async |world, client| self.purge(world, client).await)?;
         if self.json {
-            return print(format_args!("{}\n", json(purged)));
+            return print(format_args!("{}\n", json::line(&PurgeReport::from(purged))));
         }
         if !self.quiet {
             note(summary(purged));
@@ -146,14 +147,10 @@ fn summary(purged: Purged) -> String {
     if purged.bytes == 0 { done } else { format!("{done}; the space is freed within five minutes") }
 }
 
-fn json(purged: Purged) -> Value {
-    json!({ "files": purged.files, "file_bytes": purged.bytes })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
 
     fn targets() -> [Target; 3] {
         let name = || FileName::new("a").ok();
@@ -189,6 +186,6 @@ mod tests {
     fn the_result_is_shown_as_text_and_as_json() {
         let purged = Purged { files: 2, bytes: 2048, more: false };
         assert_eq!(summary(purged), "purged 2 files (2 KiB); the space is freed within five minutes");
-        assert_documented("purge", &[json(purged)]);
+        assert_documented("purge", &[value(&PurgeReport::from(purged))]);
     }
 }

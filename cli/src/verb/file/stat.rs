@@ -11,13 +11,13 @@ use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::report::{FileReport, GroupReport, StatReport, chunk_count};
 use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::name::FileName;
 use dfs_core::unit::{ByteCount, ChunkSize};
 use dfs_core::wire::metadata::{Extent, FileInfo, FileType, GroupLocations};
 use rustix::fs::{major, minor};
-use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -52,10 +52,11 @@ impl StatArgs {
                         .await;
                 }
                 // Groups are printed as they arrive, because those of a large file may not fit in memory.
-                let whole = json::merged(json::file(&file), json!({ "groups": [] })).to_string();
+                let whole = json::line(&StatReport { file: FileReport::from(&file), groups: Vec::new() });
                 print(whole.trim_end_matches("]}"))?;
                 for_each_group(client, &file, &blobs, |blob, group, is_first| {
-                    print(format_args!("{}{}", if is_first { "\n" } else { ",\n" }, group_json(blob, group)))
+                    let group = json::line(&GroupReport::new(group, blob.size, blob.chunk_size));
+                    print(format_args!("{}{group}", if is_first { "\n" } else { ",\n" }))
                 })
                 .await?;
                 print("]}\n")
@@ -121,7 +122,7 @@ async fn for_each_group(
 
 fn heading(file: &FileInfo) -> String {
     let chunk_size = ByteCount(u64::from(file.chunk_size.bytes()));
-    let parts = match json::chunks(file) {
+    let parts = match chunk_count(file) {
         Some(chunks) => ("chunks", format!("{chunks} of {chunk_size}")),
         None => ("extents", file.extents.to_string()),
     };
@@ -151,23 +152,6 @@ fn type_text(file_type: FileType) -> String {
     }
 }
 
-fn group_json(blob: &Blob, group: &GroupLocations) -> Value {
-    let chunks = (0_u32..).zip(&group.chunks).map(|(slot, chunk)| {
-        let index = group.group.chunk(slot).0;
-        let held = group.holders.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node.0);
-        let verified = group.holders.iter().filter(|holder| holder.verified.has(slot)).map(|holder| holder.node.0);
-        json!({
-            "chunk": index,
-            "epoch": chunk.epoch.0,
-            "size_bytes": blob.chunk_size.chunk_length(blob.size, u64::from(index)),
-            "checksum": chunk.checksum.to_string(),
-            "holders": held.collect::<Vec<_>>(),
-            "verified": verified.collect::<Vec<_>>(),
-        })
-    });
-    json!({ "blob": blob.number.0, "group": group.group.0, "epoch": group.epoch.0, "chunks": chunks.collect::<Vec<_>>() })
-}
-
 /// Formats a group (up to 16 consecutive chunks on the same storage nodes): one line for the group, and one for each
 /// chunk.
 fn group_text(blob: &Blob, group: &GroupLocations) -> String {
@@ -190,11 +174,12 @@ fn group_text(blob: &Blob, group: &GroupLocations) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::{assert_documented, file_info};
+    use crate::view::json::tests::{assert_documented, file_info, value};
     use dfs_core::checksum::Digest;
     use dfs_core::id::{BlobId, Epoch, NodeId};
     use dfs_core::mask::ChunkMask;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
+    use serde_json::json;
 
     #[test]
     fn the_heading_shows_the_inode_and_its_revision() {
@@ -232,10 +217,13 @@ mod tests {
             group_text(&blob, &group),
             "group 1 of blob 12 (epoch 2)\n  12:16         64 KiB  abababababab…  storage-1, storage-3\n"
         );
-        let json = group_json(&blob, &group);
+        let report = GroupReport::new(&group, blob.size, blob.chunk_size);
+        let json = value(&report);
         let chunk = &json["chunks"][0];
         assert_eq!((&json["group"], &chunk["chunk"], &chunk["epoch"]), (&1.into(), &16.into(), &2.into()));
         assert_eq!((&chunk["holders"], &chunk["verified"]), (&json!([1, 3]), &json!([1])));
-        assert_documented("stat", &[json::merged(json::file(&file), json!({ "groups": [json] }))]);
+        assert_documented("stat", &[value(&StatReport { file: FileReport::from(&file), groups: vec![report] })]);
+        let opening = json::line(&StatReport { file: FileReport::from(&file), groups: Vec::new() });
+        assert!(opening.ends_with(r#","extents":0,"groups":[]}"#), "{opening}");
     }
 }

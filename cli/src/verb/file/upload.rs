@@ -164,7 +164,7 @@ impl UploadArgs {
         let mut lines = JsonLines::default();
         if self.json {
             let path = (!self.is_piped()).then_some(self.path());
-            lines.print(&FileResult { name: Some(&name), path, id, bytes, result: &result }.json());
+            lines.print(&FileResult { name: Some(&name), path, id, bytes, result: &result }.report());
         }
         lines.conclude(result.map(drop))
     }

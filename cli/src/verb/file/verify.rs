@@ -4,17 +4,16 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json::merged;
 use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::{Table, count};
 use clap::Args;
+use dfs_client::report::VerifyReport;
 use dfs_client::{AffectedFile, Client, CopyCounts, Progress, Verification, VerificationReport};
-use dfs_core::id::{NodeId, NodeName};
+use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
-use serde_json::{Value, json};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -75,7 +74,8 @@ impl VerifyArgs {
         let mut printed = Ok(());
         // The results so far are shown after an interruption too.
         if (self.json || !self.quiet) && (has_results || error.is_none_or(|error| error.exit == Exit::Interrupted)) {
-            printed = show(self.json, || report_json(&report, error), || report_text(&report, began.elapsed()));
+            let json = || VerifyReport::new(&report, error.map(|failure| failure.message.as_str()));
+            printed = show(self.json, json, || report_text(&report, began.elapsed()));
         }
         outcome?;
         verdict(&report).and(printed)
@@ -181,50 +181,10 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
     text
 }
 
-fn report_json(report: &VerificationReport, error: Option<&Failure>) -> Value {
-    let counts = |copies: &CopyCounts| {
-        json!({
-            "copies": copies.checked(),
-            "intact_bytes": copies.intact_bytes,
-            "damaged": copies.damaged,
-            "missing": copies.missing,
-            "not_checked": copies.unchecked,
-        })
-    };
-    let node = |(node, copies): (&NodeId, &CopyCounts)| {
-        merged(json!({ "name": NodeName::storage(*node).to_string() }), counts(copies))
-    };
-    let file = |AffectedFile { name, revision, problems }: &AffectedFile| {
-        json!({
-            "name": name.as_str(),
-            "id": revision.inode.0,
-            "damaged": problems.damaged,
-            "missing": problems.missing,
-            "not_checked": problems.unchecked,
-            "lost_chunks": problems.lost_chunks,
-        })
-    };
-    let files = json!({
-        "files": report.files,
-        "deleted_files": report.gone,
-        "file_bytes": report.bytes,
-        "chunks": report.chunks,
-        "lost_chunks": report.lost_chunks,
-        "copies_to_make": report.copies_to_make,
-    });
-    let details = json!({
-        "nodes": report.nodes.iter().map(node).collect::<Vec<_>>(),
-        "affected_files": report.affected.iter().map(file).collect::<Vec<_>>(),
-        "affected_files_omitted": report.affected_files - report.affected.len() as u64,
-        "error": error.map(|failure| failure.message.as_str()),
-    });
-    merged(merged(files, counts(&report.copies())), details)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
     use dfs_client::CopyProblems;
     use dfs_core::id::NodeId;
 
@@ -264,6 +224,6 @@ mod tests {
         assert_eq!(lines[4], "a/b         1        0            0            0");
         assert_eq!(lines[24], "and 1 other file");
         assert_eq!(lines[26], "checked 3 copies of 3 chunks in 30 files (3 KiB) in 2.0 s");
-        assert_documented("verify", &[report_json(&report, None)]);
+        assert_documented("verify", &[value(&VerifyReport::new(&report, None))]);
     }
 }

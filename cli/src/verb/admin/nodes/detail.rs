@@ -2,16 +2,15 @@
 
 use super::{ago, or_unknown, role, state};
 use crate::command::failure::Failure;
-use crate::view::json::{self, merged};
 use crate::view::moment::{span, span_ms};
 use crate::view::node_report::{self, NodeReport};
 use crate::view::table::{count, labelled};
+use dfs_client::report::NodeDetailReport;
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::slowness::SlowPeer;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
-use serde_json::{Value, json};
 
 pub struct Detail {
     known: Known,
@@ -54,39 +53,13 @@ impl Detail {
         labelled(values)
     }
 
-    pub fn json(&self) -> Value {
-        let known = match &self.known {
-            Known::Metadata(node) => json::metadata_node(node),
-            Known::Storage(node, past) => merged(json::storage_node(node), storage_details(node, past)),
-        };
-        merged(known, json!({ "process": node_report::json(&self.report) }))
+    /// Returns the form for programs.
+    pub fn report(&self) -> NodeDetailReport {
+        match &self.known {
+            Known::Metadata(node) => NodeDetailReport::metadata(node, self.report.process()),
+            Known::Storage(node, past) => NodeDetailReport::storage(node, past, self.report.process()),
+        }
     }
-}
-
-fn storage_details(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Value {
-    let slow = node.slow_for.iter().map(|(by, SlowPeer { times, usual, .. })| {
-        json!({
-            "name": NodeName::storage(*by).to_string(),
-            "copy_ms": times.copy_ms,
-            "usual_copy_ms": usual.copy_ms,
-            "round_trip_ms": times.round_trip_ms,
-            "usual_round_trip_ms": usual.round_trip_ms,
-        })
-    });
-    let history = past.changes.iter().map(|change| {
-        json!({
-            "cluster_time_ms": change.at.0,
-            "from": change.from.to_string(),
-            "to": change.to.to_string(),
-            "cause": change.cause.to_string(),
-        })
-    });
-    json!({
-        "active_writes": node.load.map(|load| load.writes),
-        "active_reads": node.load.map(|load| load.reads),
-        "reported_slow_by": slow.collect::<Vec<_>>(),
-        "history": history.collect::<Vec<_>>(),
-    })
 }
 
 fn storage_values(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Vec<(&'static str, String)> {
@@ -151,7 +124,7 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
 mod tests {
     use super::*;
     use crate::verb::admin::nodes::tests::{metadata_node, storage_node};
-    use crate::view::json::tests::assert_documented;
+    use crate::view::json::tests::{assert_documented, value};
     use crate::view::node_report::tests::{no_report, report};
     use dfs_core::id::Incarnation;
     use dfs_core::liveness::{HealthCause, HealthChange};
@@ -182,11 +155,11 @@ mod tests {
         ] {
             assert!(screen.contains(lines), "{lines} is not in\n{screen}");
         }
-        let json = detail.json();
+        let json = value(&detail.report());
         assert!(json["state"] == "dead" && json["process"]["responding"] == false, "{json}");
         let known = Known::Metadata(metadata_node(1, true, None));
         let leader = Detail { known, report: report("metadata-1") };
         assert!(leader.screen().contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
-        assert_documented("nodes storage-2", &[Detail { report: report("storage-2"), ..detail }.json()]);
+        assert_documented("nodes storage-2", &[value(&Detail { report: report("storage-2"), ..detail }.report())]);
     }
 }

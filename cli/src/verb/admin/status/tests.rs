@@ -1,5 +1,5 @@
 use super::*;
-use crate::view::json::tests::assert_documented;
+use crate::view::json::tests::{assert_documented, value};
 use dfs_core::capacity::UsableSpace;
 use dfs_core::id::{ClusterId, NodeId};
 use dfs_core::liveness::{HealthCause, HealthChange};
@@ -133,7 +133,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
     ] {
         assert!(screen.contains(lines), "{lines} is not in\n{screen}");
     }
-    let json = json(&summary);
+    let json = value(&StatusReport::from(&summary));
     let dead = &json["storage"]["unhealthy"][0];
     assert_eq!((&dead["state"], &dead["state_for_ms"]), (&"dead".into(), &10_000.into()));
     assert_eq!((&dead["cause"], &dead["last_contact_ms"]), (&"no heartbeat for 30100 ms".into(), &40_100.into()));
@@ -162,7 +162,7 @@ fn old_metadata_comes_before_notices_and_hides_its_consequences() {
 #[test]
 fn every_field_is_documented() {
     let summary = ClusterSummary { repair: under_replicated(), ..summary() }.diagnosed();
-    assert_documented("status", &[json(&summary)]);
+    assert_documented("status", &[value(&StatusReport::from(&summary))]);
 }
 
 #[test]

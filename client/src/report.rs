@@ -1,0 +1,31 @@
+//! Reports for operators: what the cluster replies, in the form in which programs read it.
+//!
+//! A report is made from wire types and implements [`serde::Serialize`]. Its fields, in their order, are the JSON that
+//! docs/JSON.md describes. Users rely on them, so a field is never renamed or removed. `None` means that a value is
+//! unknown or does not apply.
+//!
+//! Deliberately absent: requests to the cluster, and tables for terminals.
+
+mod event;
+mod file;
+mod fsck;
+mod group;
+mod node;
+mod process;
+mod settings;
+mod status;
+mod timestamp;
+mod transfer;
+mod verify;
+
+pub use event::*;
+pub use file::*;
+pub use fsck::*;
+pub use group::*;
+pub use node::*;
+pub use process::*;
+pub use settings::*;
+pub use status::*;
+pub use timestamp::rfc3339;
+pub use transfer::*;
+pub use verify::*;

@@ -1,0 +1,187 @@
+//! Reports about files, directories, open uploads and the trash.
+
+use super::timestamp::rfc3339;
+use dfs_core::id::{BlobNumber, InodeId};
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged};
+use serde::Serialize;
+
+/// A file of any type except a directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FileReport {
+    /// `file`, `link`, `fifo`, `socket`, `character_device` or `block_device`.
+    #[serde(rename = "type")]
+    pub file_type: &'static str,
+    /// The inode number.
+    pub id: InodeId,
+    /// Identifies the present bytes of the file, such as `7@230`.
+    pub revision: String,
+    /// Number of names of the file.
+    pub links: u32,
+    /// The name under which the file was found.
+    pub name: FileName,
+    /// The size of the file.
+    pub size_bytes: u64,
+    /// The size of a full chunk.
+    pub chunk_size_bytes: u32,
+    /// Number of chunks; absent if the file has extents.
+    pub chunks: Option<u64>,
+    /// Number of replicas of each chunk that the cluster maintains.
+    pub replication: u8,
+    /// The mtime, as in RFC 3339.
+    pub modified: String,
+    /// The ctime, as in RFC 3339.
+    pub changed: String,
+    /// The permissions in octal, if they are stored.
+    pub mode: Option<String>,
+    /// Number of parts of a file that was appended to or edited; 0 for other files.
+    pub extents: u32,
+}
+
+impl From<&FileInfo> for FileReport {
+    fn from(file: &FileInfo) -> FileReport {
+        FileReport {
+            file_type: type_word(file.attributes.file_type),
+            id: file.inode,
+            revision: file.revision().to_string(),
+            links: file.links,
+            name: file.name.clone(),
+            size_bytes: file.size,
+            chunk_size_bytes: file.chunk_size.bytes(),
+            chunks: chunk_count(file),
+            replication: file.replication,
+            modified: rfc3339(file.attributes.modified),
+            changed: rfc3339(file.changed),
+            mode: file.attributes.mode.map(|mode| mode.to_string()),
+            extents: file.extents,
+        }
+    }
+}
+
+fn type_word(file_type: FileType) -> &'static str {
+    match file_type {
+        FileType::Regular => "file",
+        FileType::Symlink => "link",
+        FileType::Fifo => "fifo",
+        FileType::Socket => "socket",
+        FileType::CharacterDevice(_) => "character_device",
+        FileType::BlockDevice(_) => "block_device",
+    }
+}
+
+/// Returns the number of chunks of a file. Returns `None` if the file has extents, which can be parts of chunks.
+#[must_use]
+pub fn chunk_count(file: &FileInfo) -> Option<u64> {
+    match file.blob {
+        Some(_) => Some(file.chunk_size.chunk_count(file.size)),
+        None => (file.extents == 0).then_some(0),
+    }
+}
+
+/// A directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DirectoryReport {
+    /// Always `directory`.
+    #[serde(rename = "type")]
+    pub file_type: &'static str,
+    /// The name, with `/` at its end.
+    pub name: String,
+    /// Number of files and directories directly in the directory.
+    pub entries: u64,
+}
+
+/// An entry of a listing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum EntryReport {
+    /// A file of any type except a directory.
+    File(FileReport),
+    /// A directory.
+    Directory(DirectoryReport),
+}
+
+impl From<&ListEntry> for EntryReport {
+    fn from(entry: &ListEntry) -> EntryReport {
+        match entry {
+            ListEntry::File(file) => EntryReport::File(file.into()),
+            ListEntry::Directory(directory) => EntryReport::Directory(DirectoryReport {
+                file_type: "directory",
+                name: entry.text(),
+                entries: directory.entries,
+            }),
+        }
+    }
+}
+
+/// An upload that is not finished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct OpenUploadReport {
+    /// The blob that the upload creates.
+    pub blob: BlobNumber,
+    /// The name that the file will have.
+    pub name: FileName,
+    /// The expected size; absent for an upload from a pipe.
+    pub size_bytes: Option<u64>,
+    /// The size of a full chunk.
+    pub chunk_size_bytes: u32,
+    /// Number of chunks that are stored.
+    pub uploaded_chunks: u64,
+    /// Time without progress.
+    pub idle_ms: u64,
+}
+
+impl From<&OpenUpload> for OpenUploadReport {
+    fn from(upload: &OpenUpload) -> OpenUploadReport {
+        OpenUploadReport {
+            blob: upload.blob,
+            name: upload.name.clone(),
+            size_bytes: upload.size_hint,
+            chunk_size_bytes: upload.chunk_size.bytes(),
+            uploaded_chunks: upload.chunks,
+            idle_ms: upload.idle_ms,
+        }
+    }
+}
+
+/// An item of the trash.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DeletedFileReport {
+    /// The file or directory.
+    #[serde(flatten)]
+    pub entry: EntryReport,
+    /// `deleted`, `replaced` or `overwritten`.
+    pub reason: String,
+    /// The operation that removed it. This is text, because many JSON parsers round numbers of 64 bits.
+    pub operation: String,
+    /// Time since the removal.
+    pub removed_ms: u64,
+    /// For how much longer it can be restored.
+    pub restorable_ms: u64,
+}
+
+impl From<&DeletedFile> for DeletedFileReport {
+    fn from(deleted: &DeletedFile) -> DeletedFileReport {
+        DeletedFileReport {
+            entry: EntryReport::from(&deleted.entry),
+            reason: deleted.reason.to_string(),
+            operation: deleted.operation.to_string(),
+            removed_ms: deleted.removed_ms,
+            restorable_ms: deleted.left_ms,
+        }
+    }
+}
+
+/// What a purge has removed from the trash.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PurgeReport {
+    /// Number of files and versions.
+    pub files: u64,
+    /// Their total size.
+    pub file_bytes: u64,
+}
+
+impl From<Purged> for PurgeReport {
+    fn from(purged: Purged) -> PurgeReport {
+        PurgeReport { files: purged.files, file_bytes: purged.bytes }
+    }
+}

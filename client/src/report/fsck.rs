@@ -1,0 +1,85 @@
+//! The report about files that lack replicas, according to the metadata.
+
+use dfs_core::id::NodeName;
+use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{ChunkTotals, Health, StorageNodeInfo};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The chunks of the cluster, and the files whose chunks are at risk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FsckReport {
+    /// The chunks at risk in the whole cluster.
+    #[serde(flatten)]
+    pub at_risk: ChunksAtRisk,
+    /// Number of all chunks.
+    pub chunks: u64,
+    /// Number of replicas on storage nodes that are alive.
+    pub copies: u64,
+    /// True if `files` has reached its limit.
+    pub truncated: bool,
+    /// See [`unchecked_nodes`].
+    pub unchecked_nodes: Vec<String>,
+    /// The files with chunks at risk, ordered by name.
+    pub files: Vec<FileAtRiskReport>,
+}
+
+impl FsckReport {
+    /// Combines the totals of the cluster with those of each file.
+    #[must_use]
+    pub fn new(
+        totals: ChunkTotals,
+        files: &BTreeMap<FileName, ChunkTotals>,
+        truncated: bool,
+        unchecked_nodes: &[String],
+    ) -> FsckReport {
+        let files = files.iter().map(|(name, file)| FileAtRiskReport { name: name.clone(), at_risk: (*file).into() });
+        FsckReport {
+            at_risk: totals.into(),
+            chunks: totals.chunks,
+            copies: totals.copies,
+            truncated,
+            unchecked_nodes: unchecked_nodes.to_vec(),
+            files: files.collect(),
+        }
+    }
+}
+
+/// A file with chunks at risk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FileAtRiskReport {
+    /// The name of the file.
+    pub name: FileName,
+    /// Its chunks at risk.
+    #[serde(flatten)]
+    pub at_risk: ChunksAtRisk,
+}
+
+/// Numbers of chunks whose replicas are too few or badly placed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ChunksAtRisk {
+    /// Chunks with too few live replicas, including the unavailable ones.
+    pub under_replicated_chunks: u64,
+    /// Chunks without a live replica.
+    pub unavailable_chunks: u64,
+    /// Chunks whose replicas share a failure domain although they need not.
+    pub misplaced_chunks: u64,
+}
+
+impl From<ChunkTotals> for ChunksAtRisk {
+    fn from(totals: ChunkTotals) -> ChunksAtRisk {
+        ChunksAtRisk {
+            under_replicated_chunks: totals.under_replicated,
+            unavailable_chunks: totals.unavailable,
+            misplaced_chunks: totals.misplaced,
+        }
+    }
+}
+
+/// Returns the names of the storage nodes whose replicas may count although they are missing.
+#[must_use]
+pub fn unchecked_nodes(nodes: &[StorageNodeInfo]) -> Vec<String> {
+    let may_count = nodes.iter().filter(|node| matches!(node.health, Health::Alive | Health::Unknown));
+    let unchecked = may_count.filter(|node| node.load.is_none_or(|load| load.is_unchecked));
+    unchecked.map(|node| NodeName::storage(node.address.node).to_string()).collect()
+}

@@ -1,0 +1,370 @@
+//! The report about the state of a whole cluster.
+
+use dfs_core::capacity::UsableSpace;
+use dfs_core::health::{Problem, Severity};
+use dfs_core::id::NodeName;
+use dfs_core::repair::{BalanceSummary, RepairSummary};
+use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::wire::metadata::{ClusterSummary, MetadataNodeInfo, UnhealthyNode};
+use serde::Serialize;
+use std::net::SocketAddr;
+
+/// The state of a cluster that has a metadata leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StatusReport {
+    /// The id of the cluster.
+    pub cluster: String,
+    /// See [`health_word`].
+    pub health: &'static str,
+    /// Everything that is wrong, worst first.
+    pub problems: Vec<ProblemReport>,
+    /// The metadata leader.
+    pub leader: LeaderStatus,
+    /// The metadata nodes.
+    pub metadata: MetadataStatus,
+    /// The storage nodes.
+    pub storage: StorageStatus,
+    /// The backups of the metadata.
+    pub backups: BackupStatus,
+    /// Number of files.
+    pub files: u64,
+    /// Their total size.
+    pub file_bytes: u64,
+    /// Number of uploads that are not finished.
+    pub open_uploads: u64,
+    /// The size of the files in the trash.
+    pub restorable_bytes: u64,
+    /// The size of the unused blobs that storage nodes have not deleted yet.
+    pub pending_deletion_bytes: u64,
+    /// The space of files that a recovery of the metadata has lost.
+    pub unknown_bytes: u64,
+    /// What the deletion of unused blobs waits for, in words.
+    pub deletion_waits_for: Option<String>,
+    /// The size of the disks; absent if no storage node is alive.
+    pub capacity_bytes: Option<u64>,
+    /// The free space of the disks; absent if no storage node is alive.
+    pub available_bytes: Option<u64>,
+    /// The space for files; absent if no storage node is alive.
+    pub usable: Option<SpaceStatus>,
+    /// The default number of replicas.
+    pub replication: u8,
+    /// The failure domains.
+    pub domains: DomainCounts,
+    /// The progress of rebalancing.
+    pub balance: BalanceStatus,
+    /// Number of replicas that uploads have left to the storage nodes to make.
+    pub pending_copies: u64,
+    /// The progress of repair; absent while a new leader waits for storage nodes to report.
+    pub repair: Option<RepairStatus>,
+    /// The clock of the cluster.
+    pub cluster_time_ms: u64,
+}
+
+impl From<&ClusterSummary> for StatusReport {
+    fn from(summary: &ClusterSummary) -> StatusReport {
+        let has_storage = summary.storage_alive > 0;
+        let [zones, racks, hosts] = summary.domains;
+        StatusReport {
+            cluster: summary.cluster.to_string(),
+            health: health_word(summary),
+            problems: summary.problems.iter().map(ProblemReport::from).collect(),
+            leader: summary.into(),
+            metadata: summary.into(),
+            storage: summary.into(),
+            backups: BackupStatus { nodes: summary.backups, latest_age_ms: summary.backup_age_ms },
+            files: summary.files,
+            file_bytes: summary.file_bytes,
+            open_uploads: summary.open_uploads,
+            restorable_bytes: summary.restorable_bytes,
+            pending_deletion_bytes: summary.pending_deletion_bytes,
+            unknown_bytes: summary.unknown_bytes,
+            deletion_waits_for: summary.freeing_waits.map(|wait| wait.to_string()),
+            capacity_bytes: has_storage.then_some(summary.capacity_bytes),
+            available_bytes: has_storage.then_some(summary.available_bytes),
+            usable: has_storage.then(|| SpaceStatus::from(&summary.usable)),
+            replication: summary.replication,
+            domains: DomainCounts { zones, racks, hosts },
+            balance: summary.repair.balance.into(),
+            pending_copies: summary.pending_copies,
+            repair: summary.repair.listened.then(|| RepairStatus::from(&summary.repair)),
+            cluster_time_ms: summary.cluster_time.0,
+        }
+    }
+}
+
+/// Returns `ok`, or the severity of the worst problem of a cluster.
+#[must_use]
+pub fn health_word(summary: &ClusterSummary) -> &'static str {
+    summary.severity().map_or("ok", Severity::word)
+}
+
+/// A problem of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ProblemReport {
+    /// The name of the problem, such as `chunks_under_replicated`.
+    pub kind: &'static str,
+    /// `notice`, `unknown`, `warning` or `critical`.
+    pub severity: &'static str,
+    /// The problem in words.
+    pub message: String,
+}
+
+impl From<&Problem> for ProblemReport {
+    fn from(problem: &Problem) -> ProblemReport {
+        ProblemReport { kind: problem.kind(), severity: problem.severity().word(), message: problem.to_string() }
+    }
+}
+
+/// The metadata leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LeaderStatus {
+    /// The name of the node.
+    pub name: String,
+    /// Where the node listens.
+    pub address: SocketAddr,
+    /// The Raft term.
+    pub term: u64,
+    /// The last log entry that was applied.
+    pub applied_index: u64,
+}
+
+impl From<&ClusterSummary> for LeaderStatus {
+    fn from(summary: &ClusterSummary) -> LeaderStatus {
+        LeaderStatus {
+            name: NodeName::metadata(summary.leader.node).to_string(),
+            address: summary.leader.address,
+            term: summary.term,
+            applied_index: summary.applied,
+        }
+    }
+}
+
+/// The state of the metadata nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MetadataStatus {
+    /// Number of all metadata nodes.
+    pub nodes: u32,
+    /// Number of nodes that respond to the leader.
+    pub responding: u32,
+    /// The names of the other nodes.
+    pub not_responding: Vec<String>,
+    /// The nodes that have no vote yet.
+    pub catching_up: Vec<String>,
+    /// The nodes whose metadata differs from that of the rest.
+    pub differing: Vec<String>,
+}
+
+impl From<&ClusterSummary> for MetadataStatus {
+    fn from(summary: &ClusterSummary) -> MetadataStatus {
+        let names = |is_listed: fn(&MetadataNodeInfo) -> bool| -> Vec<String> {
+            let nodes = summary.metadata_troubled.iter().filter(|node| is_listed(node));
+            nodes.map(|node| NodeName::metadata(node.address.node).to_string()).collect()
+        };
+        MetadataStatus {
+            nodes: summary.metadata_nodes,
+            responding: summary.metadata_responding,
+            not_responding: names(|node| !node.responds()),
+            catching_up: names(|node| node.responds() && !node.votes),
+            differing: names(|node| node.differs),
+        }
+    }
+}
+
+/// The state of the storage nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StorageStatus {
+    /// Number of all storage nodes.
+    pub nodes: u32,
+    /// Number of nodes that send heartbeats.
+    pub alive: u32,
+    /// Number of nodes that get no new work.
+    pub suspect: u32,
+    /// Number of nodes whose replicas do not count.
+    pub dead: u32,
+    /// The first nodes that have a problem.
+    pub unhealthy: Vec<UnhealthyNodeReport>,
+    /// Number of other nodes that have a problem.
+    pub unhealthy_omitted: u32,
+}
+
+impl From<&ClusterSummary> for StorageStatus {
+    fn from(summary: &ClusterSummary) -> StorageStatus {
+        let unhealthy =
+            summary.storage_troubled.iter().map(|node| UnhealthyNodeReport::new(node, summary.cluster_time));
+        StorageStatus {
+            nodes: summary.storage_nodes,
+            alive: summary.storage_alive,
+            suspect: summary.storage_suspect,
+            dead: summary.storage_dead,
+            unhealthy: unhealthy.collect(),
+            unhealthy_omitted: summary.storage_troubled_more,
+        }
+    }
+}
+
+/// A storage node that has a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UnhealthyNodeReport {
+    /// The name of the node.
+    pub name: String,
+    /// Where the node listens.
+    pub address: SocketAddr,
+    /// `unknown`, `alive`, `suspect` or `dead`.
+    pub state: String,
+    /// Time since the state changed.
+    pub state_for_ms: Option<u64>,
+    /// The evidence for the state, in words.
+    pub cause: Option<String>,
+    /// Time since the last heartbeat.
+    pub last_contact_ms: Option<u64>,
+    /// `active`, `maintenance` or `draining`.
+    pub mode: String,
+    /// True if the node refuses new chunks because its disk is full or failed.
+    pub read_only: bool,
+    /// True if several other nodes report the node as slow.
+    pub slow: bool,
+    /// True if the node sends heartbeats, but other storage nodes cannot reach it.
+    pub unreachable: bool,
+}
+
+impl UnhealthyNodeReport {
+    /// Describes a node at the time `now`.
+    #[must_use]
+    pub fn new(node: &UnhealthyNode, now: ClusterTime) -> UnhealthyNodeReport {
+        UnhealthyNodeReport {
+            name: NodeName::storage(node.address.node).to_string(),
+            address: node.address.address,
+            state: node.health.to_string(),
+            state_for_ms: node.changed.map(|change| whole_milliseconds(now.since(change.at))),
+            cause: node.changed.map(|change| change.cause.to_string()),
+            last_contact_ms: node.silent_ms,
+            mode: node.mode.to_string(),
+            read_only: node.refuses_chunks,
+            slow: node.slow,
+            unreachable: node.unreachable.is_some(),
+        }
+    }
+}
+
+/// The backups of the metadata that storage nodes keep.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BackupStatus {
+    /// Number of storage nodes that have a recent backup.
+    pub nodes: u32,
+    /// The age of the latest backup.
+    pub latest_age_ms: Option<u64>,
+}
+
+/// The space for files with the default replication.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SpaceStatus {
+    /// The used and the free space.
+    pub total_bytes: u64,
+    /// The free space.
+    pub free_bytes: u64,
+    /// The space of the disks that cannot be used.
+    pub stranded_bytes: u64,
+    /// The storage nodes that are full first.
+    pub limited_by: Vec<String>,
+}
+
+impl From<&UsableSpace> for SpaceStatus {
+    fn from(usable: &UsableSpace) -> SpaceStatus {
+        SpaceStatus {
+            total_bytes: usable.total_bytes,
+            free_bytes: usable.free_bytes,
+            stranded_bytes: usable.stranded_bytes,
+            limited_by: usable.limited_by.iter().map(|node| NodeName::storage(*node).to_string()).collect(),
+        }
+    }
+}
+
+/// The numbers of failure domains.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DomainCounts {
+    /// Number of zones.
+    pub zones: usize,
+    /// Number of racks.
+    pub racks: usize,
+    /// Number of hosts.
+    pub hosts: usize,
+}
+
+/// The progress of rebalancing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BalanceStatus {
+    /// `searching`, `moving`, `balanced` or `off`.
+    pub state: &'static str,
+    /// Number of replicas that were moved.
+    pub moves: u64,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+impl From<BalanceSummary> for BalanceStatus {
+    fn from(balance: BalanceSummary) -> BalanceStatus {
+        BalanceStatus { state: balance.state.word(), moves: balance.moves, bytes: balance.bytes }
+    }
+}
+
+/// The progress of repair.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RepairStatus {
+    /// Time since the leader last finished a search for missing replicas.
+    pub last_scan_ms: Option<u64>,
+    /// Number of chunks with too few replicas.
+    pub under_replicated_chunks: u64,
+    /// Number of files with under-replicated chunks.
+    pub under_replicated_files: u64,
+    /// Number of chunks without a replica on a live node.
+    pub unavailable_chunks: u64,
+    /// Number of files with unavailable chunks.
+    pub unavailable_files: u64,
+    /// Number of replicas to make.
+    pub missing_copies: u64,
+    /// Their total size.
+    pub missing_bytes: u64,
+    /// True if more is missing than the leader tracks, so that the numbers are too low.
+    pub truncated: bool,
+    /// Number of replicas that are being made.
+    pub copies_in_progress: u64,
+    /// Number of replicas that were made since the leader was elected.
+    pub copies_made: u64,
+    /// Number of orders that have failed since the leader was elected.
+    pub copies_failed: u64,
+    /// The estimated time until no replica is missing.
+    pub eta_ms: Option<u64>,
+    /// The chunks that cannot be repaired now.
+    pub waiting: Vec<WaitingChunks>,
+}
+
+impl From<&RepairSummary> for RepairStatus {
+    fn from(repair: &RepairSummary) -> RepairStatus {
+        let waiting = repair.held_back.iter();
+        let waiting = waiting.map(|(reason, chunks)| WaitingChunks { reason: reason.to_string(), chunks: *chunks });
+        RepairStatus {
+            last_scan_ms: repair.swept.map(whole_milliseconds),
+            under_replicated_chunks: repair.chunks_below,
+            under_replicated_files: repair.files_below,
+            unavailable_chunks: repair.chunks_unavailable,
+            unavailable_files: repair.files_unavailable,
+            missing_copies: repair.copies_missing,
+            missing_bytes: repair.bytes_missing,
+            truncated: repair.more,
+            copies_in_progress: repair.copies_under_way,
+            copies_made: repair.copies_made,
+            copies_failed: repair.orders_failed,
+            eta_ms: repair.eta.map(whole_milliseconds),
+            waiting: waiting.collect(),
+        }
+    }
+}
+
+/// The chunks whose repair waits for the same reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct WaitingChunks {
+    /// The reason in words.
+    pub reason: String,
+    /// Number of chunks.
+    pub chunks: u64,
+}

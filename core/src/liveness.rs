@@ -10,11 +10,12 @@
 use crate::id::{Incarnation, NodeId};
 use crate::limit::{HEALTH_HISTORY_MAX, LEADER_HELD_UP_MIN_MS, LEADER_HELD_UP_MS, PROBED_NODES};
 use crate::location::Domains;
+use crate::model::Health;
 use crate::placement::PlacementCandidate;
 use crate::settings::ClusterSettings;
 use crate::slowness::{PeerReports, SlowPeer};
 use crate::time::{ClusterTime, whole_milliseconds};
-use crate::wire::metadata::{Health, StorageLoad};
+use crate::wire::metadata::StorageLoad;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

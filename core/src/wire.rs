@@ -14,11 +14,8 @@ pub mod metadata;
 pub mod request;
 
 pub use crate::encoding::{decode, encode};
+pub use crate::model::NodeAddress;
 pub use request::{Request, RequestRow, RequestTable};
-
-use crate::id::NodeId;
-use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 
 /// The protocol versions that this build supports, from the oldest to the newest.
 pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 9..=9;
@@ -64,13 +61,4 @@ impl Service {
     pub fn from_number(number: u8) -> Option<Service> {
         Service::ALL.into_iter().find(|service| *service as u8 == number)
     }
-}
-
-/// The id and the network address of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct NodeAddress {
-    /// The id of the node among the nodes of its role.
-    pub node: NodeId,
-    /// The UDP address at which others reach the node.
-    pub address: SocketAddr,
 }

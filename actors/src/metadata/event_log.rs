@@ -2,10 +2,9 @@
 //!
 //! No decision waits for its event. So a leader that fails can lose the events of its last second.
 
-use dfs_core::id::NodeId;
 use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use dfs_core::meta::RecordEvents;
-use dfs_core::wire::metadata::Event;
+use dfs_core::wire::metadata::{Decision, Event};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::WallClock;
@@ -14,8 +13,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// Longer texts are cut, so that a page of events fits into a log entry.
-const TEXT_BYTES_MAX: usize = 1500;
 
 /// The events that are not written yet. Clones share them.
 #[derive(Clone)]
@@ -31,12 +28,11 @@ impl EventLog {
         EventLog { clock, waiting: Arc::default() }
     }
 
-    /// Adds an event, which may be about a storage node.
-    pub fn add(&self, kind: &str, node: Option<NodeId>, mut text: String) {
-        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    /// Adds an event with the present time.
+    pub fn add(&self, decision: Decision) {
         let mut waiting = self.waiting.lock();
         if (waiting.len() as u64) < EVENTS_KEPT_MAX {
-            waiting.push(Event { at: self.clock.now(), kind: kind.to_owned(), node, text });
+            waiting.push(Event { at: self.clock.now(), decision });
         }
     }
 

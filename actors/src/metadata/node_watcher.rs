@@ -31,7 +31,7 @@ use dfs_core::repair::NodeFacts;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::slowness::SlowPeer;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
+use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
@@ -176,11 +176,7 @@ impl WatcherState {
         let reclaiming = scope.spawn(freed.clone().reclaim(raft.clone())).owned();
         let leadership = raft.leadership();
         if let Some(leader) = leadership.leader {
-            events.add(
-                "leader",
-                None,
-                format!("{} is the leader in term {}", NodeName::metadata(leader.node), leadership.term),
-            );
+            events.add(Decision::LeaderElected { leader: leader.node, term: leadership.term });
         }
         let recording = scope.spawn(events.clone().write(raft.clone())).owned();
         self.leadership = Some(Leadership {
@@ -200,11 +196,7 @@ impl WatcherState {
         for (node, change) in tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time()) {
             let HealthChange { from, to, cause, .. } = change;
             if (from, to) != (Health::Unknown, Health::Alive) {
-                self.arguments.events.add(
-                    "health",
-                    Some(node),
-                    format!("{} is {to}: {cause}", NodeName::storage(node)),
-                );
+                self.arguments.events.add(Decision::HealthChanged { node, change });
             }
             // Lines of events with a name are always logged, also if a node keeps changing.
             if matches!(to, Health::Suspect | Health::Dead) {
@@ -331,9 +323,8 @@ async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     let (time, operation) = (FileTime::default(), OperationId(0));
     let key = RequestKey { id: RequestId(entropy.wide_number()), first_tried: raft.cluster_time(), time, operation };
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
-        let text = format!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
-        tracing::warn!("{text}");
-        events.add("mode", Some(node), text);
+        tracing::warn!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
+        events.add(Decision::DiskFailing { node, errors });
     }
     // The next decision must see the new mode.
     sleep(2 * HEALTH_INTERVAL).await;

@@ -1,8 +1,14 @@
-//! The report about an event.
+//! The report about an event. The cluster stores events as values, and this module makes their sentences.
+
+mod details;
+
+pub use details::{EventDetails, SettingValue};
 
 use super::timestamp::rfc3339;
 use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::Event;
+use dfs_core::settings::SettingChange;
+use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::{Decision, Event, StartKind};
 use serde::Serialize;
 
 /// A decision of the metadata leader or of an operator.
@@ -13,18 +19,87 @@ pub struct EventReport {
     /// When the decision was made, as in RFC 3339.
     pub time: String,
     /// One word for what the event is about, such as `health`.
-    pub kind: String,
+    pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
-    /// The decision and its evidence, for people.
+    /// The decision and its evidence in one line, for people.
     pub text: String,
+    /// The decision and its evidence, for programs.
+    #[serde(flatten)]
+    pub details: EventDetails,
 }
 
 impl EventReport {
     /// Describes the event with this number.
     #[must_use]
     pub fn new(number: u64, event: &Event) -> EventReport {
-        let node = event.node.map(|node| NodeName::storage(node).to_string());
-        EventReport { number, time: rfc3339(event.at), kind: event.kind.clone(), node, text: event.text.clone() }
+        let Event { at, decision } = event;
+        EventReport {
+            number,
+            time: rfc3339(*at),
+            kind: kind(decision),
+            node: decision.storage_node().map(|node| NodeName::storage(node).to_string()),
+            text: sentence(decision),
+            details: decision.into(),
+        }
+    }
+}
+
+fn kind(decision: &Decision) -> &'static str {
+    match decision {
+        Decision::LeaderElected { .. } => "leader",
+        Decision::MetadataNodeAdded { .. }
+        | Decision::MetadataNodeRemoved { .. }
+        | Decision::StorageNodeStarted { .. } => "node",
+        Decision::HealthChanged { .. } => "health",
+        Decision::ModeSet { .. } | Decision::DiskFailing { .. } => "mode",
+        Decision::SettingsChanged { .. } => "settings",
+        Decision::RepairBegan { .. } | Decision::RepairStuck { .. } | Decision::RepairEnded { .. } => "repair",
+        Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
+        Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
+    }
+}
+
+fn sentence(decision: &Decision) -> String {
+    let (metadata, storage) = (NodeName::metadata, NodeName::storage);
+    match decision {
+        Decision::LeaderElected { leader, term } => format!("{} is the leader in term {term}", metadata(*leader)),
+        Decision::MetadataNodeAdded { by, member } => {
+            format!("{by} has added {} at {}", metadata(member.node), member.address)
+        }
+        Decision::MetadataNodeRemoved { by, member } => format!("{by} has removed {}", metadata(*member)),
+        Decision::StorageNodeStarted { node, start, address, location } => {
+            let how = match start {
+                StartKind::Joined => "has joined",
+                StartKind::Restarted => "has started",
+                StartKind::NewStore => "has started with another data directory",
+            };
+            format!("{} {how} at {address}, in {location}", storage(*node))
+        }
+        Decision::HealthChanged { node, change } => format!("{} is {}: {}", storage(*node), change.to, change.cause),
+        Decision::ModeSet { by, node, mode } => format!("{by} has set {} to {mode}", storage(*node)),
+        Decision::DiskFailing { node, errors } => {
+            format!("{} is draining: its disk had {errors} errors within a day", storage(*node))
+        }
+        Decision::SettingsChanged { by, changes } => {
+            let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
+            format!("{by} has set {}", changes.iter().map(shown).collect::<Vec<_>>().join(" "))
+        }
+        Decision::RepairBegan { replicas, bytes } => format!("missing copies: {replicas} ({})", ByteCount(*bytes)),
+        Decision::RepairStuck { reason, chunks } => format!("{reason}; waiting chunks: {chunks}"),
+        Decision::RepairEnded { replicas, took } => {
+            format!("no copy is missing any more; {replicas} made in {} s", took.as_secs())
+        }
+        Decision::RebalanceBegan => "copies begin to move to emptier nodes or other failure domains".to_owned(),
+        Decision::RebalanceEnded { balance } => {
+            format!("{} after {} moves ({})", balance.state.word(), balance.moves, ByteCount(balance.bytes))
+        }
+        Decision::MetadataRecovered { files, history } => {
+            let (files, history) = (count(*files, "file", "files"), history.number());
+            format!("the metadata was recovered with {files}, as history {history}; later changes are lost")
+        }
+        Decision::UnknownChunksDiscarded { by } => {
+            format!("{by} has given up the chunks of files that recoveries have lost")
+        }
     }
 }

@@ -1,10 +1,11 @@
-//! What operators decide about the cluster: the modes of storage nodes, and the settings.
+//! The nodes of the cluster, and what operators decide about it: the modes of storage nodes, and the settings.
 
 use crate::id::NodeId;
 use crate::settings::SettingChange;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::SocketAddr;
 
 /// What an operator has decided about a storage node. It does not depend on the node's health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,4 +66,38 @@ pub struct SetNodeMode {
 pub struct ChangeSettings {
     /// The new values. There must be at least one, and each setting can appear only once.
     pub changes: Vec<SettingChange>,
+}
+
+/// The health of a storage node, judged by its heartbeats.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Health {
+    /// The leader was elected too recently to judge the node.
+    #[default]
+    Unknown,
+    /// The node sends heartbeats regularly.
+    Alive,
+    /// The node has sent no heartbeat for `suspect_after_ms`, or is shutting down. It gets no new work.
+    Suspect,
+    /// The node has sent no heartbeat for `dead_after_ms`. Its copies of chunks do not count.
+    Dead,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Health::Unknown => "unknown",
+            Health::Alive => "alive",
+            Health::Suspect => "suspect",
+            Health::Dead => "dead",
+        })
+    }
+}
+
+/// The id and the network address of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct NodeAddress {
+    /// The id of the node among the nodes of its role.
+    pub node: NodeId,
+    /// The UDP address at which others reach the node.
+    pub address: SocketAddr,
 }

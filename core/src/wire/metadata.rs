@@ -28,7 +28,7 @@ pub use operation::*;
 pub use resume::*;
 pub use upload::*;
 
-pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*};
+pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, replication::*, request_key::*, upload::*};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.

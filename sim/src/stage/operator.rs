@@ -2,6 +2,7 @@
 
 use super::{Nodes, Stage, eventually, require};
 use crate::operator;
+use dfs_client::report::EventReport;
 use dfs_client::{FileName, Replace};
 use dfs_core::id::NodeName;
 use dfs_core::meta::CopyChange;
@@ -98,8 +99,9 @@ impl Stage<'_> {
     /// Waits until there are events with these texts, in this order.
     pub async fn expect_events(&self, texts: &[&str]) {
         let are_listed = async || {
-            let mut events = self.observer().admin().events(0).await.ok()?.into_iter();
-            texts.iter().all(|text| events.any(|(_, event)| event.text.contains(text))).then_some(())
+            let events = self.observer().admin().events(0).await.ok()?;
+            let mut events = events.iter().map(|(number, event)| EventReport::new(*number, event));
+            texts.iter().all(|text| events.any(|event| event.text.contains(text))).then_some(())
         };
         self.step(format_args!("the events {texts:?}"), eventually(are_listed)).await;
     }

@@ -2,13 +2,12 @@
 
 use super::NamespaceArguments;
 use crate::metadata::repair_scheduler::RepairMessage;
-use dfs_core::id::NodeName;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
-use dfs_core::settings::{ClusterSettings, SettingChange};
+use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, DiscardUnknown, ExplainChunks, ExplainedChunks, Once, RemoveMetadataNode,
-    RequestKey, SetNodeMode,
+    AddMetadataNode, ChangeSettings, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
+    RemoveMetadataNode, RequestKey, SetNodeMode,
 };
 use tokio::time::Instant;
 
@@ -19,23 +18,23 @@ impl NamespaceArguments {
         client: &Caller,
     ) -> Result<ClusterSettings, Refusal> {
         let settings = self.raft.write_for(client, request.clone()).await?;
-        let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
-        let changes: Vec<String> = request.request.changes.iter().map(shown).collect();
-        self.events.add("settings", None, format!("{client} has set {}", changes.join(" ")));
+        // A repeated request succeeds without being checked again, so its list can have any length.
+        let changes = request.request.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect();
+        self.events.add(Decision::SettingsChanged { by: client.to_string(), changes });
         Ok(settings)
     }
 
     pub(super) async fn set_mode(&self, request: Once<SetNodeMode>, client: &Caller) -> Result<(), Refusal> {
         let SetNodeMode { node, mode } = request.request;
         self.raft.write_for(client, request).await?;
-        self.events.add("mode", Some(node), format!("{client} has set {} to {mode}", NodeName::storage(node)));
+        self.events.add(Decision::ModeSet { by: client.to_string(), node, mode });
         Ok(())
     }
 
     pub(super) async fn add_member(&self, request: Once<AddMetadataNode>, client: &Caller) -> Result<(), Refusal> {
         let node = request.request.node;
-        let text = format!("{client} has added {} at {}", NodeName::metadata(node.node), node.address);
-        self.change_members(request.key, client, self.raft.add_member(node), text).await
+        let decision = Decision::MetadataNodeAdded { by: client.to_string(), member: node };
+        self.change_members(request.key, client, self.raft.add_member(node), decision).await
     }
 
     pub(super) async fn remove_member(
@@ -44,8 +43,8 @@ impl NamespaceArguments {
         client: &Caller,
     ) -> Result<(), Refusal> {
         let node = request.request.node;
-        let text = format!("{client} has removed {}", NodeName::metadata(node));
-        self.change_members(request.key, client, self.raft.remove_member(node), text).await
+        let decision = Decision::MetadataNodeRemoved { by: client.to_string(), member: node };
+        self.change_members(request.key, client, self.raft.remove_member(node), decision).await
     }
 
     /// Changes the members of the metadata cluster, unless an earlier try of the request has done so.
@@ -54,23 +53,19 @@ impl NamespaceArguments {
         key: RequestKey,
         client: &Caller,
         change: impl Future<Output = Result<(), Refusal>>,
-        event: String,
+        decision: Decision,
     ) -> Result<(), Refusal> {
         if self.raft.read(move |view| meta::was_executed(view, key)).await? {
             return Ok(());
         }
         change.await?;
-        self.events.add("node", None, event);
+        self.events.add(decision);
         self.raft.write_for(client, key.of(RecordRequest)).await
     }
 
     pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &Caller) -> Result<(), Refusal> {
         while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
-        self.events.add(
-            "recovery",
-            None,
-            format!("{client} has given up the chunks of files that recoveries have lost"),
-        );
+        self.events.add(Decision::UnknownChunksDiscarded { by: client.to_string() });
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::token_issuer::TokenIssuer;
-use dfs_core::id::{Incarnation, NodeId, NodeName};
+use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies};
@@ -14,7 +14,7 @@ use dfs_core::wire::membership::{
     CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FreedBlobs, Heartbeat, HeartbeatReply, LateReport,
     Order, OrderTask, Receipt, Register, Registered, Report,
 };
-use dfs_core::wire::metadata::{Health, NodeMode};
+use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
 use dfs_transport::endpoint::InboundRequest;
 use ractor::ActorRef;
@@ -117,15 +117,15 @@ impl WatcherArguments {
             Some(incarnation) => incarnation,
             None => {
                 self.check_takeover(node, &request, inbound).await?;
-                let how = match self.raft.storage_nodes().get(node) {
-                    None => "has joined",
-                    Some(known) if known.store == store => "has started",
-                    Some(_) => "has started with another data directory",
+                let start = match self.raft.storage_nodes().get(node) {
+                    None => StartKind::Joined,
+                    Some(known) if known.store == store => StartKind::Restarted,
+                    Some(_) => StartKind::NewStore,
                 };
                 let location = request.location;
-                let text = format!("{} {how} at {address}, in {location}", NodeName::storage(node));
+                let decision = Decision::StorageNodeStarted { node, start, address, location: location.clone() };
                 let incarnation = self.raft.write(RegisterNode { node, boot, store, address, location }).await?;
-                self.events.add("node", Some(node), text);
+                self.events.add(decision);
                 incarnation
             }
         };

@@ -2,7 +2,7 @@
 
 use crate::metadata::event_log::EventLog;
 use dfs_core::repair::{BalanceState, BalanceSummary, RepairSummary, WaitReason};
-use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::Decision;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -26,44 +26,39 @@ impl Announcer {
         if !summary.listened {
             return;
         }
-        self.announce_repair(&summary, now, |text| events.add("repair", None, text));
+        self.announce_repair(&summary, now, events);
         let BalanceSummary { state, moves, bytes } = summary.balance;
         match (state, self.rebalancing) {
             (BalanceState::Moving, None) => {
                 self.rebalancing = Some(self.last.balance);
-                events.add(
-                    "rebalance",
-                    None,
-                    "copies begin to move to emptier nodes or other failure domains".to_owned(),
-                );
+                events.add(Decision::RebalanceBegan);
             }
             (BalanceState::Balanced | BalanceState::Off, Some(before)) => {
                 self.rebalancing = None;
-                let (moves, bytes) = (moves - before.moves, ByteCount(bytes - before.bytes));
-                events.add("rebalance", None, format!("{} after {moves} moves ({bytes})", state.word()));
+                let balance = BalanceSummary { state, moves: moves - before.moves, bytes: bytes - before.bytes };
+                events.add(Decision::RebalanceEnded { balance });
             }
             _ => {}
         }
         self.last = summary;
     }
 
-    fn announce_repair(&mut self, summary: &RepairSummary, now: Duration, add: impl Fn(String)) {
+    fn announce_repair(&mut self, summary: &RepairSummary, now: Duration, events: &EventLog) {
         let RepairSummary { copies_missing, copies_made, .. } = *summary;
         if copies_missing == 0 {
             self.stuck.clear();
             if let Some((began, before)) = self.repair.take() {
-                let (copies, seconds) = (copies_made - before, now.saturating_sub(began).as_secs());
-                add(format!("no copy is missing any more; {copies} made in {seconds} s"));
+                events.add(Decision::RepairEnded { replicas: copies_made - before, took: now.saturating_sub(began) });
             }
             return;
         }
         let stuck = || summary.held_back.iter().filter(|(why, _)| why.is_stuck());
         if self.repair.is_none() && (summary.copies_under_way > 0 || stuck().next().is_some()) {
             self.repair = Some((now, self.last.copies_made));
-            add(format!("missing copies: {copies_missing} ({})", ByteCount(summary.bytes_missing)));
+            events.add(Decision::RepairBegan { replicas: copies_missing, bytes: summary.bytes_missing });
         }
         for (why, chunks) in stuck().filter(|(why, _)| self.stuck.insert(**why)) {
-            add(format!("{why}; waiting chunks: {chunks}"));
+            events.add(Decision::RepairStuck { reason: *why, chunks: *chunks });
         }
     }
 }

@@ -53,10 +53,16 @@ impl EventsArgs {
                         events => events?,
                     };
                     first = events.last().map_or(first, |(last, _)| last + 1);
-                    events.retain(|(_, event)| self.node.is_none_or(|node| event.node == Some(node.id)));
+                    events.retain(|(_, event)| {
+                        self.node.is_none_or(|node| event.decision.storage_node() == Some(node.id))
+                    });
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
                         print(
-                            if self.json { json::line(&EventReport::new(*number, event)) } else { line(event) } + "\n",
+                            if self.json {
+                                json::line(&EventReport::new(*number, event))
+                            } else {
+                                line(*number, event)
+                            } + "\n",
                         )?;
                     }
                     if !self.follow {
@@ -70,18 +76,11 @@ impl EventsArgs {
     }
 }
 
-pub fn line(event: &Event) -> String {
-    format!("{}  {:<9}  {}", utc(event.at), event.kind, event.text)
+/// Formats the event with this number for people.
+pub fn line(number: u64, event: &Event) -> String {
+    let EventReport { kind, text, .. } = EventReport::new(number, event);
+    format!("{}  {kind:<9}  {text}", utc(event.at))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::view::json::tests::{assert_documented, value};
-
-    #[test]
-    fn the_json_is_documented() {
-        let event = Event { at: dfs_core::time::WallTime(0), kind: String::new(), node: None, text: String::new() };
-        assert_documented("events", &[value(&EventReport::new(0, &event))]);
-    }
-}
+mod tests;

@@ -168,8 +168,8 @@ async fn node(client: &Client, name: NodeName) -> Result<Answer, Failure> {
     let left = client.admin().count_copies(Some(name.id), drop).await?;
     let (chunks, lacking, only) = (left.chunks, left.under_replicated, left.unavailable);
     let all = client.admin().events(0).await?;
-    let events: Vec<String> =
-        all.iter().filter(|(_, event)| event.node == Some(name.id)).map(|(_, event)| events::line(event)).collect();
+    let about_node = all.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
+    let events: Vec<String> = about_node.map(|(number, event)| events::line(*number, event)).collect();
     Ok(vec![
         ("node", format!("{name} in {} is {state}", info.location)),
         ("disk", disk.unwrap_or_default()),

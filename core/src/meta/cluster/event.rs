@@ -3,7 +3,7 @@
 use crate::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use crate::meta::state::{EVENTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::wire::metadata::Event;
+use crate::model::Event;
 use serde::{Deserialize, Serialize};
 
 /// Adds to the log of decisions.

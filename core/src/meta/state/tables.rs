@@ -9,11 +9,11 @@ use crate::meta::record::{
     InodeReservation, NodeRecord, OldVersion, ReceiptRecord, RequestRecord, TrashKey, TrashRecord, UploadRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
+use crate::model::Event;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
 use crate::time::ClusterTime;
 use crate::token::TokenSecret;
-use crate::wire::metadata::Event;
 use std::cmp::Reverse;
 
 /// The first byte of all keys of the state is lower than this.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::limit::REQUEST_KEPT_MS;
 use crate::settings::{InvalidSettings, SettingKey};
-use crate::wire::metadata::{ChangeSettings, NodeMode, SetNodeMode};
+use crate::wire::metadata::{ChangeSettings, Decision, NodeMode, SetNodeMode};
 
 #[test]
 fn a_cluster_is_initialised_once() {
@@ -121,7 +121,7 @@ fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
 #[test]
 fn only_the_newest_events_are_kept() {
     let mut machine = Machine::with_nodes(1);
-    let event = Event { at: WallTime(0), kind: "node".to_owned(), node: None, text: String::new() };
+    let event = Event { at: WallTime(0), decision: Decision::RebalanceBegan };
     for _ in 0..=crate::limit::EVENTS_KEPT_MAX / 100 {
         machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
     }

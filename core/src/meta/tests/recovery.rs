@@ -3,6 +3,7 @@
 use super::*;
 use crate::id::History;
 use crate::meta::recovery::{begin_history, close_uploads};
+use crate::wire::metadata::Decision;
 
 /// Recovers the state at a time in seconds. Returns the number of steps in which its uploads were closed.
 pub fn recover(machine: &mut Machine, at: u64) -> usize {
@@ -112,6 +113,6 @@ fn a_recovery_is_an_event() {
     machine.upload("file", 1);
     recover(&mut machine, 1_800_000_000);
     let (_, event) = events(&machine.state, 0).unwrap().pop().unwrap();
-    assert_eq!((event.kind.as_str(), event.at), ("recovery", WallTime(1_800_000_000_000)));
-    assert!(event.text.contains("recovered with 1 file"), "{}", event.text);
+    assert_eq!(event.at, WallTime(1_800_000_000_000));
+    assert!(matches!(event.decision, Decision::MetadataRecovered { files: 1, .. }), "{event:?}");
 }

@@ -8,9 +8,6 @@ use std::path::Path;
 const COMMANDS: &str = include_str!("../log/command.rs");
 const TABLES: &str = include_str!("../state/tables.rs");
 
-/// The types of `wire` that are stored nevertheless.
-const EXCEPTIONS: [&str; 1] = ["Event"];
-
 /// The name of a type in a declaration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TypeUse {
@@ -102,8 +99,7 @@ fn nothing_that_is_logged_or_stored_contains_a_type_of_the_protocol() {
     for deep in ["OperationId", "CommitMode", "OrderOutcome", "DirectoryInfo", "ShortChunk"] {
         assert!(stored.iter().any(|used| used.name == deep), "{deep} was not found");
     }
-    let is_wrong = |used: &&TypeUse| used.is_from_wire && !EXCEPTIONS.contains(&used.name.as_str());
-    let wrong: Vec<_> = stored.iter().filter(is_wrong).collect();
+    let wrong: Vec<_> = stored.iter().filter(|used| used.is_from_wire).collect();
     assert!(wrong.is_empty(), "these must come from `model`: {wrong:?}");
 }
 

@@ -16,11 +16,10 @@ use crate::meta::inode::reservation;
 use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, UploadRecord};
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, TOKEN_SECRET, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
+use crate::model::{Decision, Event};
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, WallTime};
 use crate::token::TokenSecret;
-use crate::unit::count;
-use crate::wire::metadata::Event;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -79,10 +78,7 @@ pub fn begin_history(
         let (boot, incarnation) = (BootId(!node.boot.0), Incarnation(node.incarnation.0 + SKIPPED_INCARNATIONS));
         tx.put(NODES, node.node, &NodeRecord { boot, incarnation, ..node });
     }
-    let files = count(tx.counters.files, "file", "files");
-    let text =
-        format!("the metadata was recovered with {files}, as history {}; later changes are lost", history.number());
-    let events = vec![Event { at: now, kind: "recovery".to_owned(), node: None, text }];
+    let events = vec![Event { at: now, decision: Decision::MetadataRecovered { files: tx.counters.files, history } }];
     event::record(&mut tx, &RecordEvents { events })?;
     Ok(tx.into_changes())
 }

@@ -1,6 +1,6 @@
 //! Requests about the cluster and its nodes.
 
-use super::NodeMode;
+use super::{Health, NodeMode};
 use crate::capacity::UsableSpace;
 use crate::health::Problem;
 use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
@@ -143,31 +143,6 @@ impl MetadataNodeInfo {
     #[must_use]
     pub fn replicates(&self) -> bool {
         self.responds() && matches!(self.fault, None | Some(MemberFault::RunsTwice(_)))
-    }
-}
-
-/// The health of a storage node, judged by its heartbeats.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Health {
-    /// The leader was elected too recently to judge the node.
-    #[default]
-    Unknown,
-    /// The node sends heartbeats regularly.
-    Alive,
-    /// The node has sent no heartbeat for `suspect_after_ms`, or is shutting down. It gets no new work.
-    Suspect,
-    /// The node has sent no heartbeat for `dead_after_ms`. Its copies of chunks do not count.
-    Dead,
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Health::Unknown => "unknown",
-            Health::Alive => "alive",
-            Health::Suspect => "suspect",
-            Health::Dead => "dead",
-        })
     }
 }
 

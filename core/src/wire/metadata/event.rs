@@ -3,21 +3,7 @@
 use crate::id::{BlobNumber, ChunkIndex, NodeId};
 use crate::meta::ReceiptRecord;
 use crate::repair::ChunkExplanation;
-use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
-
-/// A decision of the metadata leader or of an operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
-    /// When it was made, by the clock of the leader's machine.
-    pub at: WallTime,
-    /// One word for what it is about, such as `health`.
-    pub kind: String,
-    /// The storage node that it is about, if any.
-    pub node: Option<NodeId>,
-    /// The decision and its evidence, in one line.
-    pub text: String,
-}
 
 /// Lists the next events with their numbers, oldest first. The reply is empty if there are no more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

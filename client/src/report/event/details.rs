@@ -1,0 +1,191 @@
+//! The fields that each type of event has for programs.
+
+use dfs_core::id::NodeName;
+use dfs_core::liveness::HealthCause;
+use dfs_core::settings::SettingChange;
+use dfs_core::time::whole_milliseconds;
+use dfs_core::wire::metadata::{Decision, StartKind};
+use serde::Serialize;
+use std::net::SocketAddr;
+
+/// The type of an event with its values. The report of the event names the storage node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum EventDetails {
+    /// A metadata node became the leader.
+    LeaderElected {
+        /// The name of the metadata node.
+        leader: String,
+        /// The Raft term.
+        term: u64,
+    },
+    /// An operator added a metadata node.
+    MetadataNodeAdded {
+        /// The name of the operator.
+        by: String,
+        /// The name of the metadata node.
+        member: String,
+        /// Where the node listens.
+        address: SocketAddr,
+    },
+    /// An operator removed a metadata node.
+    MetadataNodeRemoved {
+        /// The name of the operator.
+        by: String,
+        /// The name of the metadata node.
+        member: String,
+    },
+    /// A new process of a storage node registered.
+    StorageNodeStarted {
+        /// `joined`, `restarted` or `new_store`.
+        start: &'static str,
+        /// Where the node listens.
+        address: SocketAddr,
+        /// The name of the zone, or empty.
+        zone: String,
+        /// The name of the rack, or empty.
+        rack: String,
+        /// The name of the host.
+        host: String,
+    },
+    /// The state of a storage node changed.
+    HealthChanged {
+        /// The old state.
+        from: String,
+        /// The new state.
+        to: String,
+        /// `heartbeat`, `silence`, `never_heard` or `shutdown`.
+        evidence: &'static str,
+        /// Time without a heartbeat, if that is the evidence.
+        silent_ms: Option<u64>,
+    },
+    /// An operator set the mode of a storage node.
+    ModeSet {
+        /// The name of the operator.
+        by: String,
+        /// `active`, `maintenance`, `draining` or `removed`.
+        mode: String,
+    },
+    /// The leader began to drain a storage node because its disk is failing.
+    DiskFailing {
+        /// Number of errors of the disk within a day.
+        disk_errors: u64,
+    },
+    /// An operator changed settings.
+    SettingsChanged {
+        /// The name of the operator.
+        by: String,
+        /// The settings with their new values.
+        settings: Vec<SettingValue>,
+    },
+    /// Repair found missing replicas.
+    RepairBegan {
+        /// Number of missing replicas.
+        missing_copies: u64,
+        /// Their total size.
+        missing_bytes: u64,
+    },
+    /// Repair cannot make some replicas.
+    RepairStuck {
+        /// What the chunks wait for, in words.
+        reason: String,
+        /// Number of waiting chunks.
+        chunks: u64,
+    },
+    /// No replica is missing any more.
+    RepairEnded {
+        /// Number of replicas that were made.
+        copies_made: u64,
+        /// Time since the repair began.
+        duration_ms: u64,
+    },
+    /// Replicas began to move to emptier nodes or other failure domains.
+    RebalanceBegan,
+    /// Replicas stopped moving.
+    RebalanceEnded {
+        /// `balanced` or `off`.
+        state: &'static str,
+        /// Number of replicas that were moved.
+        moves: u64,
+        /// Their total size.
+        bytes: u64,
+    },
+    /// The metadata was recovered, and later changes are lost.
+    MetadataRecovered {
+        /// Number of files in the recovered metadata.
+        files: u64,
+        /// The number of the history that the recovery began.
+        history: u64,
+    },
+    /// An operator gave up the chunks of files that recoveries have lost.
+    UnknownChunksDiscarded {
+        /// The name of the operator.
+        by: String,
+    },
+}
+
+/// A setting with its new value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SettingValue {
+    /// The name of the setting.
+    pub key: &'static str,
+    /// The value, in the unit of the setting.
+    pub value: u64,
+}
+
+impl From<&Decision> for EventDetails {
+    fn from(decision: &Decision) -> EventDetails {
+        let metadata = |node| NodeName::metadata(node).to_string();
+        match decision.clone() {
+            Decision::LeaderElected { leader, term } => EventDetails::LeaderElected { leader: metadata(leader), term },
+            Decision::MetadataNodeAdded { by, member } => {
+                EventDetails::MetadataNodeAdded { by, member: metadata(member.node), address: member.address }
+            }
+            Decision::MetadataNodeRemoved { by, member } => {
+                EventDetails::MetadataNodeRemoved { by, member: metadata(member) }
+            }
+            Decision::StorageNodeStarted { start, address, location, .. } => {
+                let start = match start {
+                    StartKind::Joined => "joined",
+                    StartKind::Restarted => "restarted",
+                    StartKind::NewStore => "new_store",
+                };
+                let (zone, rack, host) = (location.zone, location.rack, location.host);
+                EventDetails::StorageNodeStarted { start, address, zone, rack, host }
+            }
+            Decision::HealthChanged { change, .. } => {
+                let (evidence, silent_ms) = match change.cause {
+                    HealthCause::Heartbeat { .. } => ("heartbeat", None),
+                    HealthCause::Silence { silent_ms } => ("silence", Some(silent_ms)),
+                    HealthCause::NeverHeard { listened_ms } => ("never_heard", Some(listened_ms)),
+                    HealthCause::Leaving => ("shutdown", None),
+                };
+                let (from, to) = (change.from.to_string(), change.to.to_string());
+                EventDetails::HealthChanged { from, to, evidence, silent_ms }
+            }
+            Decision::ModeSet { by, mode, .. } => EventDetails::ModeSet { by, mode: mode.to_string() },
+            Decision::DiskFailing { errors, .. } => EventDetails::DiskFailing { disk_errors: errors },
+            Decision::SettingsChanged { by, changes } => {
+                let setting = |SettingChange { key, value }| SettingValue { key: key.setting().name, value };
+                EventDetails::SettingsChanged { by, settings: changes.into_iter().map(setting).collect() }
+            }
+            Decision::RepairBegan { replicas, bytes } => {
+                EventDetails::RepairBegan { missing_copies: replicas, missing_bytes: bytes }
+            }
+            Decision::RepairStuck { reason, chunks } => {
+                EventDetails::RepairStuck { reason: reason.to_string(), chunks }
+            }
+            Decision::RepairEnded { replicas, took } => {
+                EventDetails::RepairEnded { copies_made: replicas, duration_ms: whole_milliseconds(took) }
+            }
+            Decision::RebalanceBegan => EventDetails::RebalanceBegan,
+            Decision::RebalanceEnded { balance } => {
+                EventDetails::RebalanceEnded { state: balance.state.word(), moves: balance.moves, bytes: balance.bytes }
+            }
+            Decision::MetadataRecovered { files, history } => {
+                EventDetails::MetadataRecovered { files, history: history.number() }
+            }
+            Decision::UnknownChunksDiscarded { by } => EventDetails::UnknownChunksDiscarded { by },
+        }
+    }
+}

@@ -8,4 +8,5 @@ pub mod exit;
 pub mod failure;
 pub mod interrupt;
 pub mod many_files;
+pub mod name_argument;
 pub mod runtime;

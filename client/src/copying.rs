@@ -63,18 +63,22 @@ async fn copy_directory(
     to: &FileName,
     replace: Replace,
 ) -> Result<CopiedFiles, ClientError> {
-    if to.as_str().strip_prefix(from.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+    if to.prefix().starts_with(&from.prefix()) {
         return Err(ClientError::Refused(Refusal::NameConflict));
     }
     let mut copied = CopiedFiles::default();
-    let mut listing = tree.list(format!("{from}/"));
+    let mut listing = tree.list(from.prefix());
     let (mut copies, mut filled) = (FuturesUnordered::new(), Vec::new());
     loop {
         let entry = listing.next_entry().await?;
         let is_last = entry.is_none();
         if let Some(entry) = entry {
-            let rest = entry.text().split_off(from.as_str().len());
-            let name = FileName::new(format!("{to}{}", rest.trim_end_matches('/')))?;
+            let text = entry.text();
+            let rest = text
+                .without_slash()
+                .strip_prefix(from.as_bytes())
+                .ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
+            let name = FileName::new([to.as_bytes(), rest].concat())?;
             match entry {
                 ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
                 ListEntry::Directory(directory) if directory.is_kept => {

@@ -73,7 +73,7 @@ pub use verification::{AffectedFile, CopyCounts, CopyProblems, Verification, Ver
 pub use writer::{FileChange, FileWriter, Merging, Replace};
 
 pub use dfs_core::id::{InodeId, OperationId, Revision};
-pub use dfs_core::name::FileName;
+pub use dfs_core::name::{FileName, NameBytes};
 pub use dfs_core::range::ByteRange;
 pub use dfs_core::time::WallTime;
 pub use dfs_core::unit::ChunkSize;

@@ -3,6 +3,7 @@
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{FileInfo, ListEntry, ListFiles};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,15 +14,15 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Listing {
     client: Arc<ClientContext>,
-    prefix: String,
+    prefix: NameBytes,
     /// The text of the last entry of the last page.
-    after: Option<String>,
+    after: Option<NameBytes>,
     page: VecDeque<ListEntry>,
     more: bool,
 }
 
 impl Listing {
-    pub(crate) fn new(client: Arc<ClientContext>, prefix: String) -> Listing {
+    pub(crate) fn new(client: Arc<ClientContext>, prefix: NameBytes) -> Listing {
         Listing { client, prefix, after: None, page: VecDeque::new(), more: true }
     }
 

@@ -5,7 +5,8 @@
 
 use crate::error::{ClientError, ErrorKind};
 use crate::tree::Tree;
-use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX};
+use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{DeleteFile, ListEntry};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ impl Tree {
     /// deleted.
     pub async fn delete_all(
         &self,
-        prefix: impl Into<String>,
+        prefix: impl Into<NameBytes>,
         on_failure: impl FnMut(&ListEntry, &ClientError),
     ) -> Removal {
         delete_all(&self.in_operation(self.operation()), prefix.into(), on_failure).await
@@ -44,19 +45,25 @@ impl Tree {
 }
 
 /// Deletes everything whose name begins with `prefix`. Implements [`Tree::delete_all`](crate::Tree::delete_all).
-async fn delete_all(tree: &Tree, prefix: String, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
+async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
     let mut removal = Removal::default();
     let mut listing = tree.list(prefix);
-    let (mut batch, mut is_listed) = (Vec::new(), false);
+    let (mut batch, mut batch_bytes, mut is_listed) = (Vec::new(), 0, false);
     let (mut deletions, mut by_depth) = (FuturesUnordered::new(), BTreeMap::<usize, Vec<ListEntry>>::new());
     while removal.stopped.is_none() && !is_listed {
         match listing.next_entry().await {
-            Ok(Some(entry @ ListEntry::File(_))) => batch.push(entry),
-            Ok(Some(entry)) => by_depth.entry(entry.text().matches('/').count()).or_default().push(entry),
+            Ok(Some(entry @ ListEntry::File(_))) => {
+                batch_bytes += entry.text().len();
+                batch.push(entry);
+            }
+            Ok(Some(entry)) => {
+                by_depth.entry(entry.text().split(|byte| *byte == b'/').count()).or_default().push(entry)
+            }
             Ok(None) => is_listed = true,
             Err(error) => removal.stopped = Some(error),
         }
-        if batch.len() == DELETED_FILES_MAX || is_listed && !batch.is_empty() {
+        if batch.len() == DELETED_FILES_MAX || batch_bytes >= DELETED_NAMES_BYTES || is_listed && !batch.is_empty() {
+            batch_bytes = 0;
             deletions.push(delete(tree, std::mem::take(&mut batch)));
         }
         if deletions.len() >= FILE_REQUESTS_IN_FLIGHT_MAX

@@ -8,7 +8,7 @@ use crate::tree::Tree;
 use crate::writer::Replace;
 use dfs_core::id::OperationId;
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LIST_PAGE_MAX};
-use dfs_core::name::FileName;
+use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{DeletedFile, DirectoryInfo, FileInfo, ListDeleted, ListEntry, RemovalReason};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -61,11 +61,11 @@ impl Tree {
     /// # Errors
     /// No file with this name can be restored, or `to` exists and must not be replaced.
     pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
-        let mut trash = TrashListing::new(self, name.to_string(), true);
+        let mut trash = TrashListing::new(self, name.into(), true);
         while let Some(DeletedFile { entry, reason, .. }) = trash.next().await? {
             let ListEntry::File(file) = entry else { continue };
             if to == *name {
-                self.restore_parents(name.as_str()).await?;
+                self.restore_parents(name.as_bytes()).await?;
             }
             if reason == RemovalReason::Overwritten {
                 return self.copy_revision(&file, to, replace).await;
@@ -79,9 +79,9 @@ impl Tree {
     }
 
     /// Restores the removed directories above a name. New ones would not have their owners and permissions, which may protect it.
-    async fn restore_parents(&self, name: &str) -> Result<(), ClientError> {
-        for (slash, _) in name.match_indices('/') {
-            let removed = TrashListing::new(self, name[..=slash].to_owned(), true).next().await?;
+    async fn restore_parents(&self, name: &[u8]) -> Result<(), ClientError> {
+        for slash in (0..name.len()).filter(|at| name[*at] == b'/') {
+            let removed = TrashListing::new(self, name[..=slash].into(), true).next().await?;
             if let Some(DeletedFile { entry: ListEntry::Directory(directory), .. }) = removed {
                 match self.link(directory.inode, directory.name, false).await {
                     // The name is in use again, or another client has restored the directory.
@@ -102,7 +102,7 @@ impl Tree {
     /// directory that could not be restored.
     pub async fn restore_all(
         &self,
-        prefix: impl Into<String>,
+        prefix: impl Into<NameBytes>,
         scope: RestoreScope,
         on_failure: impl FnMut(&ListEntry, &ClientError),
     ) -> Restoration {
@@ -123,7 +123,7 @@ struct TrashListing<'a> {
 }
 
 impl<'a> TrashListing<'a> {
-    fn new(tree: &'a Tree, prefix: String, whole_name: bool) -> TrashListing<'a> {
+    fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
         let limit = if whole_name { 16 } else { u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX) };
         TrashListing {
             tree,
@@ -210,13 +210,13 @@ struct RestoreRun<'a, F> {
 }
 
 impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
-    async fn restore(&mut self, prefix: &str, scope: RestoreScope) -> Result<(), ClientError> {
+    async fn restore(&mut self, prefix: &NameBytes, scope: RestoreScope) -> Result<(), ClientError> {
         let tree = self.tree;
-        let list = || TrashListing::new(tree, prefix.to_owned(), false);
+        let list = || TrashListing::new(tree, prefix.clone(), false);
         let (selection, earlier) = Selection::find(list(), scope).await?;
         self.done.earlier = earlier;
         let Some(selection) = selection else { return Ok(()) };
-        tree.restore_parents(prefix.trim_end_matches('/')).await?;
+        tree.restore_parents(prefix.without_slash()).await?;
         let (mut trash, mut links, mut last_name) = (list(), FuturesUnordered::new(), None);
         while self.done.stopped.is_none() {
             let item = match trash.next_deleted().await {

@@ -6,7 +6,7 @@ use crate::listing::Listing;
 use crate::writer::{FileCopy, FileWriter, Replace};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LOCATE_PAGE_MAX};
-use dfs_core::name::FileName;
+use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExtendedChange, ExtentList,
@@ -64,7 +64,7 @@ impl Tree {
 
     /// Lists the files whose names begin with `prefix`, sorted by name.
     #[must_use]
-    pub fn list(&self, prefix: impl Into<String>) -> Listing {
+    pub fn list(&self, prefix: impl Into<NameBytes>) -> Listing {
         Listing::new(self.client.clone(), prefix.into())
     }
 
@@ -261,7 +261,7 @@ impl Tree {
 
     /// Ends the grace period of everything in the trash whose name begins with `prefix`, or is `prefix` if `whole_name` is true.
     /// It cannot be restored afterwards, and its space is freed soon.
-    pub async fn purge(&self, prefix: impl Into<String>, whole_name: bool) -> Result<Purged, ClientError> {
+    pub async fn purge(&self, prefix: impl Into<NameBytes>, whole_name: bool) -> Result<Purged, ClientError> {
         let request = Purge { prefix: prefix.into(), whole_name };
         let mut all = Purged { more: true, ..Purged::default() };
         while all.more {
@@ -293,7 +293,7 @@ impl Tree {
 
     /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.
     pub async fn inherit_replication(&self, directory: &FileName, done: impl Fn()) -> Result<(), ClientError> {
-        let files = stream::try_unfold(self.list(format!("{directory}/")), async |mut listing| {
+        let files = stream::try_unfold(self.list(directory.prefix()), async |mut listing| {
             Ok(listing.next().await?.map(|file| (file.name, listing)))
         });
         let inherit = async |name: FileName| match self.set_replication(name, None).await {

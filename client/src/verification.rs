@@ -16,6 +16,7 @@ use crate::download::FileSnapshot;
 use crate::error::ClientError;
 use dfs_core::id::{BlobNumber, GroupIndex};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
+use dfs_core::name::NameBytes;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
 use dfs_core::wire::metadata::{Extent, FileInfo, GroupHolder, GroupLocations, GroupPage};
@@ -48,7 +49,7 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::verify`].
-    pub async fn verify_all(&self, prefix: impl Into<String>, results: &Verification) -> Result<(), ClientError> {
+    pub async fn verify_all(&self, prefix: impl Into<NameBytes>, results: &Verification) -> Result<(), ClientError> {
         let run = Run::new(self, results);
         let (mut listing, mut checks) = (self.tree().list(prefix), FuturesUnordered::new());
         while let Some(file) = listing.next().await? {

@@ -20,8 +20,11 @@ pub const CHUNK_BYTES_MAX: u32 = 64 * 1024 * 1024;
 /// Maximum number of copies of each chunk of a file.
 pub const REPLICATION_MAX: u8 = 8;
 
-/// Maximum length of a whole file name with its directories, in bytes.
-pub const NAME_BYTES_MAX: usize = 1024;
+/// Maximum length of a whole file name with its directories, in bytes. The trash finds items by their whole names, and a key of
+/// the state has less than 64 KiB.
+pub const NAME_BYTES_MAX: usize = 32 * 1024;
+/// Maximum number of components of a whole file name.
+pub const DEPTH_MAX: usize = 512;
 /// Maximum length of one component of a file name (the part between two slashes), in bytes. Most file systems have the
 /// same limit.
 pub const COMPONENT_BYTES_MAX: usize = 255;
@@ -258,6 +261,8 @@ pub const TRANSFERS_AT_ONCE_MIN: usize = 2;
 pub const CHANGES_IN_FLIGHT_MAX: usize = 16;
 /// Maximum number of files that one request deletes.
 pub const DELETED_FILES_MAX: usize = 240;
+/// Total length of names, in bytes, at which a client adds no more files to one such request.
+pub const DELETED_NAMES_BYTES: usize = 128 * 1024;
 /// Maximum number of files whose copies a client lets storage nodes check at once.
 pub const FILES_VERIFIED_AT_ONCE: usize = 32;
 /// Maximum number of files that a client downloads at once.
@@ -353,7 +358,10 @@ const _: () = {
     assert!(PURGE_DELAY_MS < DISPLACED_KEPT_MS && DISPLACED_KEPT_MS <= DELETE_GRACE_MIN_MS);
     assert!(COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS, "a commit outlasts a lost repair order");
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
-    assert!(DELETED_FILES_MAX * (NAME_BYTES_MAX + 32) < COMMAND_BYTES_MAX, "an entry full of names fits the log");
+    assert!(
+        DELETED_NAMES_BYTES + NAME_BYTES_MAX + DELETED_FILES_MAX * 32 < COMMAND_BYTES_MAX,
+        "a deletion fits the log"
+    );
     assert!(COMPONENT_BYTES_MAX <= NAME_BYTES_MAX);
     assert!(NAME_BYTES_MAX <= u16::MAX as usize, "a directory keeps the length of the longest name below it");
     assert!(COMMAND_BYTES_MAX <= RAFT_APPEND_BYTES_MAX, "an entry fits an append");
@@ -380,7 +388,10 @@ const _: () = {
     // A new request is never mistaken for an old retry.
     assert!(STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS < REQUEST_KEPT_MS / 2);
     // Pages of names and pages of checksums fit into one message.
-    assert!(COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * (NAME_BYTES_MAX + 64) < MESSAGE_BYTES_MAX);
+    assert!(
+        COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * 64 + NAMES_PER_CONTENT_MAX * NAME_BYTES_MAX + LIST_PAGE_BYTES_MAX
+            < MESSAGE_BYTES_MAX
+    );
     assert!(2 * EXTENTS_MAX as usize * 64 < MESSAGE_BYTES_MAX, "each extent can split another one");
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);

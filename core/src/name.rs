@@ -1,17 +1,23 @@
 //! File names: slash-separated paths without a leading slash, such as `photos/2026/cat.jpg`.
 //!
-//! Names are checked when they are created or decoded, so a [`FileName`] is always valid.
+//! A component has any bytes but `/` and NUL, as on a local disk. Names are checked when they are created or decoded, so a [`FileName`] is always valid.
+
+mod bytes;
+
+pub use bytes::NameBytes;
 
 use crate::id::InodeId;
-use crate::limit::{COMPONENT_BYTES_MAX, NAME_BYTES_MAX};
+use crate::limit::{COMPONENT_BYTES_MAX, DEPTH_MAX, NAME_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// A valid file name with its directories: one or more non-empty components, separated by `/`.
+///
+/// Its text is escaped like that of [`NameBytes`]. So build other names from its bytes, never from its text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct FileName(String);
+#[serde(try_from = "NameBytes")]
+pub struct FileName(NameBytes);
 
 /// The reason why a text is not a valid file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,9 +34,12 @@ pub enum InvalidName {
     /// A component of the name (the part between two slashes) is `.` or `..`.
     #[error("a name must not have '.' or '..' as a component")]
     DotComponent,
-    /// The name has a NUL or another control character.
-    #[error("a name must not have control characters")]
-    ControlCharacter,
+    /// The name has a NUL.
+    #[error("a name must not have a NUL character")]
+    Nul,
+    /// The name has more than [`DEPTH_MAX`] components.
+    #[error("a name must not have more than {DEPTH_MAX} components")]
+    TooDeep,
     /// The whole name is longer than [`NAME_BYTES_MAX`] bytes.
     #[error("a name must not be longer than {NAME_BYTES_MAX} bytes")]
     TooLong,
@@ -40,8 +49,8 @@ pub enum InvalidName {
 }
 
 impl FileName {
-    /// Checks a text and returns it as a file name, or the reason why it is not valid.
-    pub fn new(text: impl Into<String>) -> Result<FileName, InvalidName> {
+    /// Checks bytes and returns them as a file name, or the reason why they are not valid.
+    pub fn new(text: impl Into<NameBytes>) -> Result<FileName, InvalidName> {
         let text = text.into();
         if text.is_empty() {
             return Err(InvalidName::Empty);
@@ -49,16 +58,17 @@ impl FileName {
         if text.len() > NAME_BYTES_MAX {
             return Err(InvalidName::TooLong);
         }
-        if text.starts_with('/') {
+        if text.starts_with(b"/") {
             return Err(InvalidName::Absolute);
         }
-        if text.chars().any(char::is_control) {
-            return Err(InvalidName::ControlCharacter);
+        if text.contains(&0) {
+            return Err(InvalidName::Nul);
         }
-        for component in text.split('/') {
+        for (above, component) in text.split(|byte| *byte == b'/').enumerate() {
             match component {
-                "" => return Err(InvalidName::EmptyComponent),
-                "." | ".." => return Err(InvalidName::DotComponent),
+                _ if above == DEPTH_MAX => return Err(InvalidName::TooDeep),
+                b"" => return Err(InvalidName::EmptyComponent),
+                b"." | b".." => return Err(InvalidName::DotComponent),
                 long if long.len() > COMPONENT_BYTES_MAX => return Err(InvalidName::ComponentTooLong),
                 _ => {}
             }
@@ -69,30 +79,41 @@ impl FileName {
     /// Returns what is shown for an inode that has never had a name, such as `#17`.
     #[must_use]
     pub fn of_nameless(inode: InodeId) -> FileName {
-        FileName(format!("#{inode}"))
+        FileName(format!("#{inode}").into())
     }
 
-    /// Returns the whole name as text.
+    /// Returns the whole name as bytes.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
+    /// Returns the name with a slash at its end, with which all names below it begin.
+    #[must_use]
+    pub fn prefix(&self) -> NameBytes {
+        NameBytes::concat(&[&self.0, b"/"])
+    }
+
+    /// Returns the name of something below this directory, or the reason why it is not valid.
+    pub fn join(&self, below: &[u8]) -> Result<FileName, InvalidName> {
+        FileName::new(NameBytes::concat(&[&self.0, b"/", below]))
+    }
+
     /// Returns the components of the name (the parts between slashes), starting with the outermost directory.
-    pub fn components(&self) -> impl DoubleEndedIterator<Item = &str> {
-        self.0.split('/')
+    pub fn components(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.0.split(|byte| *byte == b'/')
     }
 
     /// Returns the last component of the name, after the last slash.
     #[must_use]
-    pub fn base(&self) -> &str {
-        self.0.rsplit('/').next().unwrap_or(&self.0)
+    pub fn base(&self) -> &[u8] {
+        self.components().next_back().unwrap_or(&self.0)
     }
 }
 
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        self.0.fmt(f)
     }
 }
 
@@ -104,17 +125,17 @@ impl FromStr for FileName {
     }
 }
 
-impl TryFrom<String> for FileName {
+impl TryFrom<NameBytes> for FileName {
     type Error = InvalidName;
 
-    fn try_from(text: String) -> Result<Self, InvalidName> {
+    fn try_from(text: NameBytes) -> Result<Self, InvalidName> {
         FileName::new(text)
     }
 }
 
-impl From<FileName> for String {
-    fn from(name: FileName) -> String {
-        name.0
+impl From<&FileName> for NameBytes {
+    fn from(name: &FileName) -> NameBytes {
+        name.0.clone()
     }
 }
 
@@ -125,7 +146,10 @@ mod tests {
     #[test]
     fn unsafe_names_are_refused() {
         let long_component = "x".repeat(256);
-        let long_name = "ab/".repeat(400) + "c";
+        let long_name = format!("{}/", "x".repeat(127)).repeat(256) + "c";
+        let deep_name = "a/".repeat(DEPTH_MAX) + "c";
+        assert!(FileName::new(&long_name[1..]).is_ok() && FileName::new(&deep_name[2..]).is_ok());
+        assert!(FileName::new(&b"caf\xe9/a\nb"[..]).is_ok());
         for (text, why) in [
             ("", InvalidName::Empty),
             ("/etc/passwd", InvalidName::Absolute),
@@ -133,8 +157,8 @@ mod tests {
             ("a/", InvalidName::EmptyComponent),
             ("./a", InvalidName::DotComponent),
             ("a/../b", InvalidName::DotComponent),
-            ("a\0b", InvalidName::ControlCharacter),
-            ("a\nb", InvalidName::ControlCharacter),
+            ("a\0b", InvalidName::Nul),
+            (&deep_name, InvalidName::TooDeep),
             (&long_component, InvalidName::ComponentTooLong),
             (&long_name, InvalidName::TooLong),
         ] {
@@ -148,7 +172,7 @@ mod tests {
         assert!(postcard::from_bytes::<FileName>(&bytes).is_err());
         let bytes = postcard::to_stdvec("a/b…/c").unwrap();
         let name: FileName = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(name.components().collect::<Vec<_>>(), ["a", "b…", "c"]);
-        assert_eq!(name.base(), "c");
+        assert_eq!(name.components().collect::<Vec<_>>(), ["a", "b…", "c"].map(str::as_bytes));
+        assert_eq!(name.base(), b"c");
     }
 }

@@ -6,7 +6,7 @@
 //! Once released, variants can only be added at the end, because their order is the wire format.
 
 use crate::id::{Epoch, NodeId};
-use crate::limit::NAME_BYTES_MAX;
+use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::quorum::DomainShortage;
 use crate::settings::InvalidSettings;
 use crate::wire::NodeAddress;
@@ -162,6 +162,9 @@ pub enum Refusal {
     /// The move would make the name of a file in the moved directory too long.
     #[error("a name below the directory would exceed {NAME_BYTES_MAX} bytes")]
     NameTooLong,
+    /// The request would put a file or directory below too many others.
+    #[error("a name below the directory would have more than {DEPTH_MAX} components")]
+    TooDeep,
     /// The storage node cannot read its copy of the chunk now. The copy itself may be intact.
     #[error("the node's disk cannot read its copy of this chunk")]
     ChunkUnreadable,

@@ -44,9 +44,9 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::NotFound { .. } => Errno::NOENT,
         ClientError::NameExists { .. } => Errno::EXIST,
         ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound | Refusal::DirectoryGone) => Errno::STALE,
-        ClientError::Name(InvalidName::TooLong | InvalidName::ComponentTooLong)
-        | ClientError::Refused(Refusal::NameTooLong) => Errno::NAMETOOLONG,
-        ClientError::Name(_) => Errno::ILSEQ,
+        ClientError::Name(InvalidName::TooLong | InvalidName::TooDeep | InvalidName::ComponentTooLong)
+        | ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) => Errno::NAMETOOLONG,
+        ClientError::Name(_) => Errno::INVAL,
         ClientError::Refused(Refusal::NameConflict) => Errno::NOTDIR,
         ClientError::Refused(Refusal::DirectoryNotEmpty) => Errno::NOTEMPTY,
         ClientError::Refused(Refusal::MoveIntoItself | Refusal::NotRegularFile) => Errno::INVAL,

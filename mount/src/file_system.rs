@@ -16,6 +16,7 @@ use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType};
 use dfs_transport::world::OwnedTask;
 use rustix::io::Errno;
+use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +48,7 @@ pub struct DirectoryPage {
 impl DirectoryPage {
     /// Calls `add` with the offset of the next entry, a name and its entry, until it returns true because it had no room. Does
     /// not call it at the end of the directory. The entries `.` and `..` need not be forgotten.
-    pub fn fill(self, add: impl FnMut(u64, &str, &Entry) -> bool) {
+    pub fn fill(self, add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
         self.volume.list(&self.directory, self.offset, add);
     }
 }
@@ -99,7 +100,7 @@ impl FileSystem {
     }
 
     /// Finds a name in a directory.
-    pub async fn look_up(&self, directory: InodeNumber, name: &str) -> Result<Entry, Errno> {
+    pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         Ok(self.entry(&self.volume.look_up(&*self.volume.inode(directory)?, name).await?))
     }
 
@@ -169,7 +170,7 @@ impl FileSystem {
     pub async fn make_directory(
         &self,
         directory: InodeNumber,
-        name: &str,
+        name: &OsStr,
         mode: u32,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
@@ -183,7 +184,7 @@ impl FileSystem {
     pub async fn make_node(
         &self,
         directory: InodeNumber,
-        name: &str,
+        name: &OsStr,
         mode: u32,
         device: u64,
         owner: FileOwner,
@@ -206,7 +207,7 @@ impl FileSystem {
     pub async fn make_link(
         &self,
         directory: InodeNumber,
-        name: &str,
+        name: &OsStr,
         target: Vec<u8>,
         owner: FileOwner,
     ) -> Result<Entry, Errno> {
@@ -218,7 +219,7 @@ impl FileSystem {
     }
 
     /// Gives a file another name: link(2). The file is stored first.
-    pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &str) -> Result<Entry, Errno> {
+    pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         let (inode, directory) = (self.volume.inode(inode)?, self.volume.inode(directory)?);
         let (volume, name) = (Arc::clone(&self.volume), name.to_owned());
         self.end_operation();
@@ -232,7 +233,7 @@ impl FileSystem {
 
     /// Removes a name: that of an empty directory if `is_directory`, and otherwise that of a file or link. Fails with `ESTALE` if
     /// the name has another inode than at its lookup.
-    pub async fn remove(&self, directory: InodeNumber, name: String, is_directory: bool) -> Result<(), Errno> {
+    pub async fn remove(&self, directory: InodeNumber, name: OsString, is_directory: bool) -> Result<(), Errno> {
         let (volume, directory) = (Arc::clone(&self.volume), self.volume.inode(directory)?);
         let operation = self.operation();
         self.run_to_end(async move { volume.remove(&directory, &name, is_directory, operation).await }).await
@@ -242,8 +243,8 @@ impl FileSystem {
     /// at its lookup.
     pub async fn rename(
         &self,
-        from: (InodeNumber, String),
-        to: (InodeNumber, String),
+        from: (InodeNumber, OsString),
+        to: (InodeNumber, OsString),
         replaces: bool,
     ) -> Result<(), Errno> {
         let (volume, old, new) = (Arc::clone(&self.volume), self.volume.inode(from.0)?, self.volume.inode(to.0)?);
@@ -255,7 +256,7 @@ impl FileSystem {
     pub async fn create(
         &self,
         directory: InodeNumber,
-        name: &str,
+        name: &OsStr,
         mode: u32,
         owner: FileOwner,
         flags: i32,

@@ -11,6 +11,7 @@ use dfs_client::InodeId;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedMutexGuard;
 
@@ -90,7 +91,7 @@ impl LiveInodes {
     }
 
     /// Returns the names of the files in a directory that the cluster does not know yet, sorted.
-    pub fn new_files(&self, directory: InodeId) -> Vec<String> {
+    pub fn new_files(&self, directory: InodeId) -> Vec<OsString> {
         let is_new = |id| self.get(id).is_some_and(|inode| inode.state.lock().is_new());
         self.names.lock().entries(directory).filter(|(_, id)| is_new(*id)).map(|(name, _)| name.to_owned()).collect()
     }
@@ -121,7 +122,7 @@ impl InodeTable {
     pub fn remember(&mut self, inode: &Arc<Inode>) {
         let names = inode.live.names.lock().of(inode.id).len();
         let state = inode.state.lock();
-        let name = state.file().map_or(0, |file| file.info.name.as_str().len());
+        let name = state.file().map_or(0, |file| file.info.name.as_bytes().len());
         let extended = 2 * state.extended.bytes() + 256 * state.extended.0.len();
         let bytes = INODE_OVERHEAD_BYTES + names * (NAME_OVERHEAD_BYTES + 4 * name) + extended;
         let known = self.known.entry(inode.number()).or_insert_with(|| KnownInode {

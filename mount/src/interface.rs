@@ -2,6 +2,7 @@
 
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileOwner;
+use std::ffi::OsStr;
 use std::time::Duration;
 
 /// The id of a file or directory in the cluster, or 1 for the mounted directory. It is valid from the reply that names it until
@@ -153,5 +154,5 @@ pub trait KernelCache: Send + Sync {
     fn drop_content(&self, inode: InodeNumber);
 
     /// Drops a cached name.
-    fn drop_name(&self, directory: InodeNumber, name: &str);
+    fn drop_name(&self, directory: InodeNumber, name: &OsStr);
 }

@@ -2,25 +2,26 @@
 //!
 //! Other clients change names at any time. So a name here only says which inode the kernel means when it removes or renames it.
 
-use dfs_client::{FileName, FilePath, InodeId};
+use dfs_client::{FileName, FilePath, InodeId, NameBytes};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use tokio::time::Instant;
 
 /// One name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryName {
     pub directory: InodeId,
-    pub name: String,
+    pub name: OsString,
 }
 
 impl EntryName {
-    pub fn new(directory: InodeId, name: &str) -> EntryName {
-        EntryName { directory, name: name.to_owned() }
+    pub fn new(directory: InodeId, name: impl AsRef<OsStr>) -> EntryName {
+        EntryName { directory, name: name.as_ref().to_owned() }
     }
 
     /// Returns the path for a request.
     pub fn path(&self) -> Result<FilePath, rustix::io::Errno> {
-        Ok(FilePath::in_directory(self.directory, FileName::new(self.name.as_str()).map_err(crate::error::errno)?))
+        Ok(FilePath::in_directory(self.directory, FileName::new(self.name.as_os_str()).map_err(crate::error::errno)?))
     }
 }
 
@@ -46,7 +47,7 @@ impl NameTable {
     }
 
     /// Returns the names in a directory with their inodes, sorted.
-    pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&str, InodeId)> {
+    pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&OsStr, InodeId)> {
         let entries = self.inodes.range(EntryName::new(directory, "")..);
         entries.take_while(move |(name, _)| name.directory == directory).map(|(name, (inode, _))| (&*name.name, *inode))
     }
@@ -89,7 +90,7 @@ impl NameTable {
                 components.push(FileName::of_nameless(inode).to_string());
                 break;
             };
-            components.push(name.name.clone());
+            components.push(NameBytes::from(name.name.as_os_str()).to_string());
             inode = name.directory;
         }
         components.reverse();
@@ -113,7 +114,7 @@ mod tests {
     fn an_inode_keeps_its_other_names_when_it_loses_one() {
         let mut table = table(&[(1, "a", 5), (2, "b", 5), (1, "a", 6)]);
         assert_eq!(table.of(InodeId(5)).collect::<Vec<_>>(), [&EntryName::new(InodeId(2), "b")]);
-        assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [("a", InodeId(6))]);
+        assert_eq!(table.entries(InodeId(1)).collect::<Vec<_>>(), [(OsStr::new("a"), InodeId(6))]);
         table.remove_all(InodeId(5));
         table.remove_old(InodeId(6), Instant::now());
         assert!(table.inodes.is_empty() && table.names.is_empty());

@@ -261,7 +261,7 @@ impl Oracle {
     pub fn acknowledged_below(&self, directory: &FileName) -> Vec<FileName> {
         let below = format!("{directory}/");
         let kept = self.acknowledged_files().into_iter().map(|kept| kept.name);
-        kept.filter(|name| name.as_str().starts_with(&below)).collect()
+        kept.filter(|name| name.as_bytes().starts_with(below.as_bytes())).collect()
     }
 
     /// Returns every name to which a file was ever uploaded or moved.

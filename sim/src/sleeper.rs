@@ -199,7 +199,7 @@ async fn send(
             is_due.then(|()| client.tree().rename(request)).await.map(drop)
         }
         RequestKind::Undelete => {
-            let request = ListDeleted { prefix: name.to_string(), whole_name: true, after: None, limit: 1 };
+            let request = ListDeleted { prefix: name.to_string().into(), whole_name: true, after: None, limit: 1 };
             let removed = client.tree().list_deleted_page(&request).await?.files.pop();
             let removed = removed.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
             is_due.then(|()| client.tree().link(removed, name, true)).await.map(drop)

@@ -242,7 +242,7 @@ fn unsafe_names_are_refused_by_every_command() {
     let file = scratch.path().join("source");
     std::fs::write(&file, b"x").unwrap();
     let long = "x".repeat(300);
-    for name in ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", "a\nb", &long] {
+    for name in ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", &["d"; 513].join("/"), &long] {
         for verb in ["upload", "download", "stat", "delete"] {
             let option = format!("--name={name}");
             let mut arguments = vec![verb, &option];

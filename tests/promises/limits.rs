@@ -85,7 +85,7 @@ async fn a_greedy_client_does_not_affect_others() {
     for caller in &greedy {
         for stream in 0..STREAMS {
             held.push(if stream % 4 == 0 {
-                let list = ListFiles { prefix: String::new(), after: None, limit: 1_000 };
+                let list = ListFiles { prefix: "".into(), after: None, limit: 1_000 };
                 open(caller, &metadata, &list).await
             } else {
                 open(caller, &metadata, &WhoLeads {}).await

@@ -13,6 +13,7 @@ mod commands;
 mod faults;
 mod identity;
 mod model;
+mod names;
 mod programs;
 mod semantics;
 mod sharing;

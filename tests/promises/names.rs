@@ -25,8 +25,9 @@ fn files_and_directories_can_be_moved() {
     rename("a11/d", "a11/p").fails(4, "a11/p already exists");
     rename("a11/p", "a11/p/q/r").fails(6, "cannot be moved into itself");
     rename("a11/p", "a11/d/e").fails(4, "below a file");
-    let long = format!("{0}/{0}/{0}/{0}", "n".repeat(254));
-    rename("a11/p", &long).fails(6, "exceed 1024 bytes");
+    let long = vec!["n".repeat(255); 128].join("/");
+    rename("a11/p", &long).fails(6, "exceed 32768 bytes");
+    rename("a11/p", &["n"; 510].join("/")).fails(6, "more than 512 components");
     assert_eq!(cluster.names("a11/"), ["a11/d", "a11/p/q/1", "a11/p/q/e/2", "a11/p/q/e/f/3", "a11/y/z"]);
 }
 

@@ -10,8 +10,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const FILES: usize = 120;
-/// The cluster refuses names with control characters.
-const BAD_NAME: &str = "bad\tname";
+
+/// Creates a directory that not even root can open, because its path is too long for a system call.
+fn create_unreadable(root: &Path) {
+    let half = vec!["x".repeat(255); 9].join("/");
+    for top in ["upper", "lower"] {
+        std::fs::create_dir_all(root.join(top).join(&half)).unwrap();
+    }
+    std::fs::rename(root.join("lower"), root.join("upper").join(half).join("lower")).unwrap();
+}
 
 /// Creates small files in several directories, and one larger file that has several chunks.
 fn create_tree(root: &Path) {
@@ -58,11 +65,11 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
     // Upload again, with a new file, a changed one, and one that cannot be uploaded.
     std::fs::write(root.join("d1/new"), b"new").unwrap();
     std::fs::write(root.join("d2/f2"), b"changed").unwrap();
-    std::fs::write(root.join(BAD_NAME), b"").unwrap();
+    create_unreadable(&root);
     let result = upload(&cluster, &root, &["--json"]);
     // The failures have different exit codes, so the command uses exit code 1.
     assert_eq!(result.code, 1, "{}", result.stderr);
-    for named in ["control character", "d2/f2: tree/of/d2/f2 already exists"] {
+    for named in ["cannot read it", "d2/f2: tree/of/d2/f2 already exists"] {
         assert!(result.stderr.contains(named), "{named:?} is not in\n{}", result.stderr);
     }
     let lines = json_lines(&result);
@@ -292,7 +299,7 @@ fn closed_output_does_not_stop_the_transfer_of_a_directory() {
     let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]).succeeds();
     assert_eq!(result.stderr, "");
     assert_eq!(cluster.names("tree/unheard/").len(), FILES + 1);
-    std::fs::write(root.join(BAD_NAME), b"").unwrap();
+    create_unreadable(&root);
     let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]);
     assert_eq!(result.code, 8, "{}", result.stderr);
     assert!(result.stderr.contains("1 of 122 files were not uploaded"), "{}", result.stderr);

@@ -153,7 +153,7 @@ async fn upload(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let source = open(world, file).await?;
-    let progress = ProgressDisplay::new("uploading", name.as_str(), false);
+    let progress = ProgressDisplay::new("uploading", &name.to_string(), false);
     let request = UploadRequest::new(name.clone(), world.wall_clock.now());
     let uploaded = client.upload(source, UploadRequest { progress: &progress, ..request }).await?;
     journal.add("upload", format!("{name}: {}", summary(uploaded.size, started.elapsed())), started);
@@ -170,7 +170,7 @@ async fn download(
     journal: &mut Journal,
 ) -> Result<(), Failure> {
     let started = Instant::now();
-    let progress = ProgressDisplay::new("downloading", name.as_str(), false);
+    let progress = ProgressDisplay::new("downloading", &name.to_string(), false);
     let file = client.tree().stat(name.clone()).await?;
     let part = PartFile::create(copy, &world.entropy)?;
     download_file(world, client, &file, (part, 0), DownloadRequest::default(), &progress).await?;

@@ -8,7 +8,6 @@ use crate::local::hard_link::LocalInode;
 use crate::local::local_file::Links;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::file_type;
-use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::name::{FileName, InvalidName};
 use dfs_core::wire::metadata::{FileAttributes, FileType};
 use std::fmt;
@@ -49,9 +48,7 @@ pub enum Reason {
     Link,
     /// A symbolic link to a directory that contains the link.
     Loop,
-    NotText,
     InvalidName(InvalidName),
-    TooDeep,
     Unreadable(io::Error),
 }
 
@@ -60,9 +57,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Link => f.write_str("a symbolic link has replaced it"),
             Reason::Loop => f.write_str("it is a symbolic link to a directory above it"),
-            Reason::NotText => f.write_str("its name is not valid UTF-8"),
             Reason::InvalidName(invalid) => invalid.fmt(f),
-            Reason::TooDeep => write!(f, "names below it would be longer than {NAME_BYTES_MAX} bytes"),
             Reason::Unreadable(cause) => write!(f, "cannot read it: {}", plain(cause)),
         }
     }
@@ -72,7 +67,7 @@ impl fmt::Display for Reason {
 #[derive(Debug)]
 pub struct Walk {
     /// The open directories from the root down, each with its local path and its name in the cluster.
-    open: Vec<(ReadDir, PathBuf, String)>,
+    open: Vec<(ReadDir, PathBuf, FileName)>,
     /// The entry to return before more are read.
     pending: Option<Entry>,
     links: Links,
@@ -82,7 +77,7 @@ impl Walk {
     /// Opens the local directory `root`, which has the name `name` in the cluster. `links` says whether to follow the
     /// symbolic links in it.
     pub fn begin(root: &Path, name: &FileName, links: Links) -> io::Result<Walk> {
-        let open = vec![(root.read_dir()?, root.to_owned(), name.to_string())];
+        let open = vec![(root.read_dir()?, root.to_owned(), name.clone())];
         let root = Entry::Directory(root.to_owned(), name.clone(), attributes(&root.metadata()?)?);
         Ok(Walk { open, pending: Some(root), links })
     }
@@ -93,7 +88,7 @@ impl Walk {
     }
 
     /// Finds out what an entry is. If it is a directory, opens it for the next calls.
-    fn visit(&mut self, entry: &DirEntry, parent: &str) -> Result<Entry, Reason> {
+    fn visit(&mut self, entry: &DirEntry, parent: &FileName) -> Result<Entry, Reason> {
         let path = entry.path();
         let own = entry.metadata().map_err(Reason::Unreadable)?;
         let (metadata, links) = match self.links {
@@ -101,11 +96,7 @@ impl Walk {
             _ => (own.clone(), own.nlink()),
         };
         let attributes = attributes(&metadata).map_err(Reason::Unreadable)?;
-        let text = format!("{parent}/{}", entry.file_name().to_str().ok_or(Reason::NotText)?);
-        if metadata.is_dir() && text.len() + 2 > NAME_BYTES_MAX {
-            return Err(Reason::TooDeep);
-        }
-        let name = FileName::new(text.clone()).map_err(Reason::InvalidName)?;
+        let name = parent.join(entry.file_name().as_encoded_bytes()).map_err(Reason::InvalidName)?;
         if !metadata.is_dir() {
             let target = if metadata.is_symlink() { path.read_link() } else { Ok(PathBuf::new()) };
             let (target, inode) = (target.map_err(Reason::Unreadable)?, LocalInode::of(&metadata));
@@ -114,7 +105,7 @@ impl Walk {
         if self.links == Links::Followed && self.is_open(&path) {
             return Err(Reason::Loop);
         }
-        self.open.push((path.read_dir().map_err(Reason::Unreadable)?, path.clone(), text));
+        self.open.push((path.read_dir().map_err(Reason::Unreadable)?, path.clone(), name.clone()));
         Ok(Entry::Directory(path, name, attributes))
     }
 
@@ -147,7 +138,7 @@ impl Iterator for Walk {
                     self.pending = Some(Entry::End);
                     return Some(Entry::Skipped(path, Reason::Unreadable(cause)));
                 }
-                Some(Ok(entry)) if entry.file_name().to_str().is_some_and(is_unfinished) => {}
+                Some(Ok(entry)) if is_unfinished(&entry.file_name().to_string_lossy()) => {}
                 Some(Ok(entry)) => {
                     let name = name.clone();
                     return Some(
@@ -179,7 +170,7 @@ mod tests {
             match entry {
                 Entry::File(FoundFile { path, name, attributes, target, .. }) => {
                     assert!(path.starts_with(root));
-                    assert_eq!(name.to_string(), format!("{}/{}", open.last().unwrap(), name.base()));
+                    assert_eq!(name, open.last().unwrap().join(name.base()).unwrap());
                     files.push(match attributes.file_type {
                         FileType::Regular => name.to_string(),
                         FileType::Symlink => format!("{name} -> {}", target.display()),
@@ -219,31 +210,54 @@ mod tests {
         std::fs::write(root.join("new\nline"), "x").unwrap();
         let (files, passed) = walk(root, "backup/today", Links::Refused);
         let today = |text| format!("backup/today/{text}");
-        let found =
-            ["", "a/", "a/b/", "a/b/two", "a/loop -> ..", "a/one", "empty/", "short -> a/b", "socket: Socket", "top"];
+        let found = [
+            "",
+            "a/",
+            "a/b/",
+            "a/b/two",
+            "a/loop -> ..",
+            "a/one",
+            r"bad\xff",
+            "empty/",
+            r"new\x0aline",
+            "short -> a/b",
+            "socket: Socket",
+            "top",
+        ];
         assert_eq!(files, found.map(today));
-        assert_eq!(passed.len(), 2, "{passed:?}");
-        assert!(passed[0].ends_with("its name is not valid UTF-8"), "{passed:?}");
-        assert!(passed[1].ends_with("a name must not have control characters"), "{passed:?}");
+        assert!(passed.is_empty(), "{passed:?}");
         let (files, passed) = walk(root, "backup/today", Links::Followed);
-        let found = ["", "a/", "a/b/", "a/b/two", "a/one", "empty/", "short/", "short/two", "socket: Socket", "top"];
+        let found = [
+            "",
+            "a/",
+            "a/b/",
+            "a/b/two",
+            "a/one",
+            r"bad\xff",
+            "empty/",
+            r"new\x0aline",
+            "short/",
+            "short/two",
+            "socket: Socket",
+            "top",
+        ];
         assert_eq!(files, found.map(today));
         assert_eq!(passed[0], "a/loop: it is a symbolic link to a directory above it");
     }
 
     #[test]
-    fn a_tree_that_is_too_deep_is_skipped_where_names_become_too_long() {
+    fn a_tree_that_is_too_deep_is_skipped_below_the_limit() {
         let directory = tempfile::tempdir().unwrap();
         let mut deep = directory.path().to_owned();
-        for _ in 0..6 {
-            deep.push("d".repeat(200));
+        for _ in 0..3 {
+            deep.push("d");
             std::fs::create_dir(&deep).unwrap();
         }
         std::fs::write(deep.join("file"), "x").unwrap();
-        let (files, passed) = walk(directory.path(), "p", Links::Refused);
+        let (files, passed) = walk(directory.path(), &["p"; 509].join("/"), Links::Refused);
         assert!(files.iter().all(|name| name.ends_with('/')));
         assert_eq!(passed.len(), 1);
-        assert!(passed[0].ends_with("longer than 1024 bytes"), "{passed:?}");
+        assert!(passed[0].ends_with("more than 512 components"), "{passed:?}");
     }
 
     #[test]

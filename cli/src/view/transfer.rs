@@ -5,6 +5,7 @@ use crate::command::failure::Failure;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
+use dfs_client::NameBytes;
 use dfs_client::report::{TransferReport, TransferTotalsReport};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
@@ -71,7 +72,7 @@ impl FileResult<'_> {
         TransferReport {
             outcome: self.result.as_ref().map_or("failed", |transferred| transferred.outcome.word()),
             name: self.name.cloned(),
-            path: self.path.map(|path| path.to_string_lossy().into_owned()),
+            path: self.path.map(|path| NameBytes::from(path.as_os_str()).to_string()),
             id: self.id,
             bytes: self.bytes,
             resumed_bytes: self.result.as_ref().map_or(0, |transferred| transferred.resumed_bytes),

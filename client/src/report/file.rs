@@ -2,7 +2,7 @@
 
 use super::timestamp::rfc3339;
 use dfs_core::id::{BlobNumber, InodeId};
-use dfs_core::name::FileName;
+use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileType, ListEntry, OpenUpload, Purged};
 use serde::Serialize;
 
@@ -85,7 +85,7 @@ pub struct DirectoryReport {
     #[serde(rename = "type")]
     pub file_type: &'static str,
     /// The name, with `/` at its end.
-    pub name: String,
+    pub name: NameBytes,
     /// Number of files and directories directly in the directory.
     pub entries: u64,
 }

@@ -74,7 +74,7 @@ impl Namespace {
     }
 
     pub fn list_deleted(&self, request: &ListDeleted) -> DeletedPage {
-        let key = |item: &DeletedFile| [item.entry.text().as_bytes(), &[0], &(!item.number).to_be_bytes()].concat();
+        let key = |item: &DeletedFile| [&item.entry.text()[..], &[0], &(!item.number).to_be_bytes()].concat();
         let items = self.trash.iter().filter(|item| is_named(item, &request.prefix, request.whole_name));
         let mut files: Vec<_> = items.filter(|item| Some(key(item)) > request.after).cloned().collect();
         files.sort_by_key(|item| (item.entry.text(), Reverse(item.number)));
@@ -254,7 +254,7 @@ impl Namespace {
             file.links = file.links.saturating_add_signed(change);
         }
         let parent =
-            name.as_str().rsplit_once('/').and_then(|(parent, _)| self.names.get(&FileName::new(parent).unwrap()));
+            name.to_string().rsplit_once('/').and_then(|(parent, _)| self.names.get(&FileName::new(parent).unwrap()));
         if let Some(ListEntry::Directory(directory)) = parent.and_then(|parent| self.inodes.get_mut(parent)) {
             directory.entries = directory.entries.saturating_add_signed(change.into());
             directory.attributes.modified = time;
@@ -262,8 +262,8 @@ impl Namespace {
     }
 }
 
-fn is_named(item: &DeletedFile, prefix: &str, whole_name: bool) -> bool {
-    if whole_name { item.entry.text() == prefix } else { item.entry.text().starts_with(prefix) }
+fn is_named(item: &DeletedFile, prefix: &[u8], whole_name: bool) -> bool {
+    if whole_name { *item.entry.text() == *prefix } else { item.entry.text().starts_with(prefix) }
 }
 
 /// Returns the extents of a file after `new` was written over them.

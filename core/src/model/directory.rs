@@ -2,6 +2,7 @@
 
 use super::{FileAttributes, FileInfo, FilePath};
 use crate::id::InodeId;
+use crate::name::NameBytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -104,7 +105,7 @@ impl fmt::Display for RemovalReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {
     /// Purges what had a name that starts with this text.
-    pub prefix: String,
+    pub prefix: NameBytes,
     /// Purges only what had `prefix` as its whole name.
     pub whole_name: bool,
 }

@@ -2,7 +2,7 @@
 
 use super::{ExtendedAttributes, FileAttributes};
 use crate::id::{BlobNumber, CommitNumber, InodeId, Revision};
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
@@ -93,17 +93,17 @@ impl ListEntry {
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
-            ListEntry::File(info) => info.name.as_str().len() + info.extended.bytes(),
-            ListEntry::Directory(info) => info.name.as_str().len() + 1 + info.extended.bytes(),
+            ListEntry::File(info) => info.name.as_bytes().len() + info.extended.bytes(),
+            ListEntry::Directory(info) => info.name.as_bytes().len() + 1 + info.extended.bytes(),
         }
     }
 
     /// Returns the whole name of the file or directory. The name of a directory ends with a slash.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn text(&self) -> NameBytes {
         match self {
-            ListEntry::File(info) => info.name.to_string(),
-            ListEntry::Directory(info) => format!("{}/", info.name),
+            ListEntry::File(info) => (&info.name).into(),
+            ListEntry::Directory(info) => info.name.prefix(),
         }
     }
 }

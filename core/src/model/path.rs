@@ -70,7 +70,7 @@ impl From<FileName> for FileTarget {
 impl fmt::Display for FileTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FileTarget::Path(path) => write!(f, "{:?}", path.to_string()),
+            FileTarget::Path(path) => write!(f, "\"{path}\""),
             FileTarget::Inode(inode) => write!(f, "inode {inode}"),
             FileTarget::Revision(revision) => write!(f, "revision {revision}"),
         }

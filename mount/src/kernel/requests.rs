@@ -95,12 +95,8 @@ fn file_owner(owner: Owner) -> FileOwner {
     FileOwner { user: owner.uid, group: owner.gid }
 }
 
-fn text(name: &OsStr) -> Result<String, Errno> {
-    name.to_str().map(str::to_owned).ok_or(Errno::ILSEQ)
-}
-
 fn attribute_name(name: &OsStr) -> Result<String, Errno> {
-    text(name).map_err(|_| Errno::NOTSUP)
+    name.to_str().map(str::to_owned).ok_or(Errno::NOTSUP)
 }
 
 impl Filesystem for KernelRequests {
@@ -118,8 +114,8 @@ impl Filesystem for KernelRequests {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let name = text(name);
-        self.serve(request, reply, async move |files| files.look_up(inode(parent), &name?).await);
+        let name = name.to_owned();
+        self.serve(request, reply, async move |files| files.look_up(inode(parent), &name).await);
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
@@ -177,9 +173,9 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let name = text(name);
+        let name = name.to_owned();
         self.change(request, false, reply, async move |files| {
-            files.make_node(inode(parent), &name?, mode, device.into(), file_owner(owner)).await
+            files.make_node(inode(parent), &name, mode, device.into(), file_owner(owner)).await
         });
     }
 
@@ -193,20 +189,20 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let name = text(name);
+        let name = name.to_owned();
         self.change(request, false, reply, async move |files| {
-            files.make_directory(inode(parent), &name?, mode, file_owner(owner)).await
+            files.make_directory(inode(parent), &name, mode, file_owner(owner)).await
         });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let name = text(name);
-        self.change(request, false, reply, async move |files| files.remove(inode(parent), name?, false).await);
+        let name = name.to_owned();
+        self.change(request, false, reply, async move |files| files.remove(inode(parent), name, false).await);
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let name = text(name);
-        self.change(request, false, reply, async move |files| files.remove(inode(parent), name?, true).await);
+        let name = name.to_owned();
+        self.change(request, false, reply, async move |files| files.remove(inode(parent), name, true).await);
     }
 
     fn symlink(
@@ -218,15 +214,15 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let (name, target) = (text(name), target.as_os_str().as_encoded_bytes().to_vec());
+        let (name, target) = (name.to_owned(), target.as_os_str().as_encoded_bytes().to_vec());
         self.change(request, false, reply, async move |files| {
-            files.make_link(inode(parent), &name?, target, file_owner(owner)).await
+            files.make_link(inode(parent), &name, target, file_owner(owner)).await
         });
     }
 
     fn link(&self, request: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let name = text(name);
-        self.change(request, false, reply, async move |files| files.link(inode(number), inode(parent), &name?).await);
+        let name = name.to_owned();
+        self.change(request, false, reply, async move |files| files.link(inode(number), inode(parent), &name).await);
     }
 
     fn rename(
@@ -243,9 +239,9 @@ impl Filesystem for KernelRequests {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
             return reply.send(Err(Errno::INVAL));
         }
-        let (old, new) = (text(old), text(new));
+        let (old, new) = (old.to_owned(), new.to_owned());
         self.change(request, false, reply, async move |files| {
-            files.rename((inode(from), old?), (inode(to), new?), flags.is_empty()).await
+            files.rename((inode(from), old), (inode(to), new), flags.is_empty()).await
         });
     }
 
@@ -261,9 +257,9 @@ impl Filesystem for KernelRequests {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let name = text(name);
+        let name = name.to_owned();
         self.change(request, false, reply, async move |files| {
-            files.create(inode(parent), &name?, mode, file_owner(owner), flags).await
+            files.create(inode(parent), &name, mode, file_owner(owner), flags).await
         });
     }
 

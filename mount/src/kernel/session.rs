@@ -6,6 +6,7 @@ use crate::{FileSystem, InodeNumber, KernelCache, MountError, MountSettings};
 use dfs_client::{Client, World};
 use dfs_transport::world::{OwnedTask, Scope};
 use fuser::{Config, INodeNo, MountOption, Notifier, Session, SessionACL, SessionUnmounter};
+use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -99,7 +100,7 @@ impl KernelCache for Notifier {
         let _ = self.inval_inode(INodeNo(inode.0), 0, 0);
     }
 
-    fn drop_name(&self, directory: InodeNumber, name: &str) {
-        let _ = self.inval_entry(INodeNo(directory.0), name.as_ref());
+    fn drop_name(&self, directory: InodeNumber, name: &OsStr) {
+        let _ = self.inval_entry(INodeNo(directory.0), name);
     }
 }

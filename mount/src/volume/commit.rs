@@ -10,6 +10,8 @@ use dfs_core::merge::{plan_version, uploaded_bytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, EditedRange, ListEntry};
 use rustix::io::Errno;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use tokio::time::Instant;
 
 /// The pending changes of a file while they are stored. The caller holds the lock of the inode.
@@ -67,7 +69,7 @@ impl Volume {
         let created = committed.previous.is_none().then_some(committed.file.changed);
         inode.state.lock().handle_stored(committed, Instant::now());
         if let Some(path) = path {
-            self.record_name(EntryName::new(path.start, path.name.as_str()), Some(inode), created);
+            self.record_name(EntryName::new(path.start, OsStr::from_bytes(path.name.as_bytes())), Some(inode), created);
         }
         Ok(())
     }

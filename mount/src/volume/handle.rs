@@ -13,6 +13,7 @@ use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
@@ -103,7 +104,7 @@ impl Volume {
     pub async fn create(
         &self,
         parent: &Inode,
-        name: &str,
+        name: &OsStr,
         attributes: FileAttributes,
         flags: i32,
     ) -> Result<OpenFile, Errno> {

@@ -8,9 +8,12 @@ use crate::inode::Inode;
 use crate::interface::{Entry, FileKind, HandleNumber};
 use crate::limit::{CACHE_TIME, LISTED_ENTRIES_MAX};
 use crate::names::EntryName;
+use dfs_client::NameBytes;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::{ListEntry, ListLevel};
 use rustix::io::Errno;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,15 +21,15 @@ use tokio::time::Instant;
 pub struct OpenDirectory {
     inode: Arc<Inode>,
     /// The new files when the listing began, sorted. The cluster may have them by now.
-    new_files: Vec<String>,
+    new_files: Vec<OsString>,
     /// Names, with what the cluster has listed for them.
-    page: Vec<(String, Option<ListEntry>)>,
+    page: Vec<(OsString, Option<ListEntry>)>,
     /// The number of the first entry of the page.
     first: u64,
     /// When the page was requested.
     asked: Instant,
     /// The text after which the next page begins. Absent at the end.
-    after: Option<String>,
+    after: Option<NameBytes>,
 }
 
 impl Volume {
@@ -39,9 +42,10 @@ impl Volume {
     pub async fn seek(&self, directory: &mut OpenDirectory, offset: u64) -> Result<(), Errno> {
         if offset == 0 || offset < directory.first {
             directory.new_files = self.live.new_files(directory.inode.id);
-            let names = [".", ".."].into_iter().chain(directory.new_files.iter().map(String::as_str));
+            let names =
+                [".", ".."].map(OsStr::new).into_iter().chain(directory.new_files.iter().map(OsString::as_os_str));
             directory.page = names.map(|name| (name.to_owned(), None)).collect();
-            (directory.first, directory.after) = (0, Some(String::new()));
+            (directory.first, directory.after) = (0, Some(NameBytes::default()));
         }
         // An empty reply would end the listing.
         while self.entries(directory, offset).next().is_none() {
@@ -49,12 +53,14 @@ impl Volume {
             let Some(after) = &directory.after else { break };
             let (after, asked) = (Some(after.clone()).filter(|after| !after.is_empty()), Instant::now());
             let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
-            let request = ListLevel { start: directory.inode.id, prefix: String::new(), after, limit };
+            let request = ListLevel { start: directory.inode.id, prefix: NameBytes::default(), after, limit };
             let page = self.client.tree().list_level_page(&request).await.map_err(errno)?;
             (directory.after, directory.asked) =
                 (page.entries.last().filter(|_| page.more).map(ListEntry::text), asked);
-            let entries =
-                page.entries.into_iter().map(|entry| (entry.text().trim_end_matches('/').to_owned(), Some(entry)));
+            let entries = page
+                .entries
+                .into_iter()
+                .map(|entry| (OsStr::from_bytes(entry.text().without_slash()).to_owned(), Some(entry)));
             directory.page = entries.filter(|(name, _)| directory.new_files.binary_search(name).is_err()).collect();
         }
         Ok(())
@@ -62,14 +68,14 @@ impl Volume {
 
     /// Gives entries of the page to the kernel, from `offset` until `add` returns true because it had no room. `add` gets the
     /// number of the next entry, the name and the entry.
-    pub fn list(&self, directory: &OpenDirectory, offset: u64, mut add: impl FnMut(u64, &str, &Entry) -> bool) {
+    pub fn list(&self, directory: &OpenDirectory, offset: u64, mut add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
         let (parent, now) = (&directory.inode, Instant::now());
         let is_outdated = parent.state.lock().entry_changed >= Some(directory.asked);
         for (number, name, entry) in self.entries(directory, offset) {
             let named = EntryName::new(parent.id, name);
-            let inode = match (name, entry) {
-                (".", _) => Some(Arc::clone(parent)),
-                ("..", _) => Some(self.live.parent(parent.id).unwrap_or_else(|| Arc::clone(parent))),
+            let inode = match (name.as_bytes(), entry) {
+                (b".", _) => Some(Arc::clone(parent)),
+                (b"..", _) => Some(self.live.parent(parent.id).unwrap_or_else(|| Arc::clone(parent))),
                 (_, None) => self.live.named(&named),
                 (_, entry) => self.enter(&named, entry, directory.asked),
             };
@@ -90,7 +96,7 @@ impl Volume {
             if is_file && !name_valid.is_zero() {
                 inode.state.lock().handle_listed(named, now);
             }
-            if !matches!(name, "." | "..") {
+            if !matches!(name.as_bytes(), b"." | b"..") {
                 self.inodes.lock().remember(&inode);
             }
         }
@@ -101,10 +107,10 @@ impl Volume {
         &self,
         directory: &'d OpenDirectory,
         offset: u64,
-    ) -> impl Iterator<Item = (u64, &'d str, Option<&'d ListEntry>)> {
+    ) -> impl Iterator<Item = (u64, &'d OsStr, Option<&'d ListEntry>)> {
         let OpenDirectory { inode, page, first, asked, .. } = directory;
         let numbered = page.iter().zip(*first..).skip(offset.saturating_sub(*first) as usize);
-        let entries = numbered.map(|((name, entry), number)| (number, name.as_str(), entry.as_ref()));
+        let entries = numbered.map(|((name, entry), number)| (number, name.as_os_str(), entry.as_ref()));
         entries.filter(|(number, name, entry)| match (EntryName::new(inode.id, name), entry) {
             (name, Some(entry)) => !self.is_obsolete(&name, entry, *asked),
             (name, None) => *number < 2 || self.live.named(&name).is_some(),

@@ -9,11 +9,12 @@ use dfs_client::{FileTarget, OperationId};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, ListEntry, MoveName, MovedName};
 use rustix::io::Errno;
+use std::ffi::OsStr;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    pub async fn look_up(&self, parent: &Inode, name: &str) -> Result<Arc<Inode>, Errno> {
+    pub async fn look_up(&self, parent: &Inode, name: &OsStr) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
         if let Some(new) = self.live.named(&name).filter(|child| child.state.lock().is_new()) {
             return Ok(new);
@@ -99,7 +100,7 @@ impl Volume {
     pub async fn make_directory(
         &self,
         parent: &Inode,
-        name: &str,
+        name: &OsStr,
         attributes: FileAttributes,
     ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
@@ -111,7 +112,7 @@ impl Volume {
     }
 
     /// Gives a file another name.
-    pub async fn link(self: &Arc<Self>, inode: &Arc<Inode>, parent: &Inode, name: &str) -> Result<Arc<Inode>, Errno> {
+    pub async fn link(self: &Arc<Self>, inode: &Arc<Inode>, parent: &Inode, name: &OsStr) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
         self.check_listed_names(inode).await?;
         let _lock = self.store_whole(inode).await?;
@@ -127,7 +128,7 @@ impl Volume {
     pub async fn remove(
         &self,
         parent: &Inode,
-        name: &str,
+        name: &OsStr,
         is_directory: bool,
         operation: OperationId,
     ) -> Result<(), Errno> {
@@ -158,8 +159,8 @@ impl Volume {
     /// Renames a file or directory. A file is stored first, so that it never replaces another one without its content.
     pub async fn rename(
         self: &Arc<Self>,
-        from: (&Inode, &str),
-        to: (&Inode, &str),
+        from: (&Inode, &OsStr),
+        to: (&Inode, &OsStr),
         replaces: bool,
         operation: OperationId,
     ) -> Result<(), Errno> {

@@ -197,7 +197,7 @@ impl CheckedUser<'_> {
             }
         };
         if random.chance(200_000) {
-            let outcome = match self.finish("purge", &copy, tree.purge(copy.as_str(), true)).await? {
+            let outcome = match self.finish("purge", &copy, tree.purge(copy.as_bytes(), true)).await? {
                 Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
                 Err(error) => (Outcome::Unknown, error.to_string()),
             };

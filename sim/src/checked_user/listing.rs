@@ -4,6 +4,7 @@ use super::{CheckedUser, ONLY_WRITTEN_DATA_IS_SEEN, OperationResult};
 use crate::history::{Operation, Outcome};
 use crate::verdict::{AnyError, Failure, Verdict};
 use dfs_client::ClientError;
+use dfs_client::NameBytes;
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{FileInfo, ListEntry, ListLevel, ListUploads, OpenUpload};
@@ -21,7 +22,7 @@ impl CheckedUser<'_> {
     pub async fn list(&self, prefix: &FileName, names: &[FileName]) -> Result<OperationResult, AnyError> {
         let all = async {
             let mut all = Vec::new();
-            let mut listing = self.user.client().tree().list(prefix.as_str());
+            let mut listing = self.user.client().tree().list(prefix.as_bytes());
             while let Some(info) = listing.next().await? {
                 all.push(info);
             }
@@ -34,11 +35,11 @@ impl CheckedUser<'_> {
     /// listing contains each of the files `names`.
     pub async fn list_level(&self, directory: &FileName, names: &[FileName]) -> Result<OperationResult, AnyError> {
         let mut directories = Vec::new();
-        let mut texts: Vec<String> = Vec::new();
+        let mut texts: Vec<NameBytes> = Vec::new();
         let files = async {
             let mut files = Vec::new();
             loop {
-                let (prefix, after) = (format!("{directory}/"), texts.last().cloned());
+                let (prefix, after) = (directory.prefix(), texts.last().cloned());
                 let page = self
                     .user
                     .client()
@@ -62,7 +63,7 @@ impl CheckedUser<'_> {
         let written = self.shared.oracle.names();
         let holds = |directory: &FileName| {
             let below = format!("{directory}/");
-            written.iter().any(|name| name.as_str().starts_with(&below))
+            written.iter().any(|name| name.as_bytes().starts_with(below.as_bytes()))
         };
         match directories.iter().find(|directory| !holds(directory)) {
             Some(other) => {
@@ -80,7 +81,7 @@ impl CheckedUser<'_> {
         let all = async {
             loop {
                 let after = uploads.last().map(|last| (last.name.clone(), last.blob));
-                let request = ListUploads { prefix: prefix.to_string(), after, limit: PAGE_ENTRIES };
+                let request = ListUploads { prefix: prefix.to_string().into(), after, limit: PAGE_ENTRIES };
                 let page = self.user.client().tree().list_uploads_page(&request).await?;
                 uploads.extend(page.uploads);
                 if !page.more {

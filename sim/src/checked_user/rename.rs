@@ -20,7 +20,7 @@ impl CheckedUser<'_> {
         let began = Instant::now();
         let mut files = Vec::new();
         for below in self.shared.oracle.acknowledged_below(from) {
-            let rest = &below.as_str()[from.as_str().len()..];
+            let rest = below.to_string().split_off(from.to_string().len());
             files.push(self.shared.oracle.begin_move(&below, &FileName::new(format!("{to}{rest}"))?));
         }
         if files.is_empty() {

@@ -10,6 +10,7 @@ use dfs_core::meta::inspect::{
     UploadRecord, VersionId, VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
+use dfs_core::name::NameBytes;
 use dfs_core::quorum::Redundancy;
 use dfs_core::range::FileSpan;
 use dfs_core::repair::RecordedNeed;
@@ -28,13 +29,13 @@ pub struct StateTables {
     /// The setting of this name, if the cluster is initialised.
     pub write_domains_max: Option<u64>,
     /// The ids of files by directory and name.
-    pub file_entries: BTreeMap<(InodeId, String), InodeId>,
+    pub file_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
     /// The ids of directories by parent directory and name.
-    pub directory_entries: BTreeMap<(InodeId, String), InodeId>,
+    pub directory_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
     /// The files and directories. The root has no row until something is written to it.
     pub inodes: BTreeMap<InodeId, InodeRecord>,
     /// The second and further names of files: the file, a directory, and the name in it.
-    pub links: BTreeSet<(InodeId, InodeId, String)>,
+    pub links: BTreeSet<(InodeId, InodeId, NameBytes)>,
     /// The inode ids that clients can use, by the first id of each range.
     pub reservations: BTreeMap<InodeId, InodeReservation>,
     /// The extents of versions, by the commit that created the version and their position in its list.
@@ -45,14 +46,14 @@ pub struct StateTables {
     pub old_revisions: BTreeSet<(VersionId, CommitNumber)>,
     pub trash: BTreeMap<TrashKey, TrashRecord>,
     /// The items of the trash that users can list: the name, the number of the item, and the time of the removal.
-    pub removed: BTreeMap<(String, u64), ClusterTime>,
+    pub removed: BTreeMap<(NameBytes, u64), ClusterTime>,
     pub blobs: BTreeMap<BlobNumber, BlobRecord>,
     /// The versions that use each blob, except its first user.
     pub uses: BTreeSet<(BlobNumber, VersionId)>,
     /// The unfinished uploads, by the random number (nonce) that identifies each.
     pub uploads: BTreeMap<UploadNonce, UploadRecord>,
     /// The blobs of unfinished uploads by file name, the newest first.
-    pub open_uploads: BTreeMap<String, Vec<BlobNumber>>,
+    pub open_uploads: BTreeMap<NameBytes, Vec<BlobNumber>>,
     /// The blobs of the uploads that a recovery has closed.
     pub abandoned: BTreeMap<BlobNumber, FreedBlob>,
     pub groups: BTreeMap<(BlobNumber, GroupIndex), GroupRecord>,
@@ -194,7 +195,7 @@ impl StateTables {
             }
             Some(StateRecord::Entry((parent, name), EntryTarget::Directory(directory))) => {
                 // A name without its slash stays wrong, so that the invariants notice it.
-                let name = name.strip_suffix('/').map_or_else(|| format!("{name}/"), str::to_owned);
+                let name = name.strip_suffix(b"/").map_or_else(|| NameBytes::concat(&[&name, b"/"]), NameBytes::from);
                 set_row(&mut self.directory_entries, (parent, name), directory, exists);
             }
             Some(StateRecord::Inode(inode, record)) => set_row(&mut self.inodes, inode, record, exists),

@@ -11,6 +11,7 @@ use dfs_core::location::Domains;
 use dfs_core::meta::inspect::{
     BlobState, EntryTarget, FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE, Retention, TrashItem,
 };
+use dfs_core::name::NameBytes;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,7 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
 /// Checks the tables that lead to open and abandoned blobs. Returns the number of compared facts.
 fn check_uploads(tables: &StateTables) -> Result<u64, String> {
     let (mut open, mut abandoned, mut names) =
-        (Vec::new(), BTreeSet::new(), BTreeMap::<String, Vec<BlobNumber>>::new());
+        (Vec::new(), BTreeSet::new(), BTreeMap::<NameBytes, Vec<BlobNumber>>::new());
     for (number, blob) in &tables.blobs {
         match &blob.state {
             BlobState::Open(upload) => open.push((upload.nonce, *number)),
@@ -73,7 +74,7 @@ fn check_uploads(tables: &StateTables) -> Result<u64, String> {
     let uploads = tables.uploads.iter().map(|(nonce, upload)| (*nonce, upload.blob)).collect();
     let mut facts = compare_tables("uploads", &uploads, &open.iter().copied().collect())?;
     for (nonce, number) in open.iter().rev() {
-        names.entry(tables.uploads[nonce].name.to_string()).or_default().push(*number);
+        names.entry((&tables.uploads[nonce].name).into()).or_default().push(*number);
     }
     facts += compare("uploads by name", &tables.open_uploads, &names)?;
     facts += compare("open uploads", &tables.counters.open_uploads, &(open.len() as u64))?;
@@ -94,7 +95,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         if key.retention == Retention::Grace {
             let origin = record.origin.as_ref().ok_or_else(|| format!("{key:?} has no name to be listed under"))?;
             let slash = if matches!(record.item, TrashItem::Entry(EntryTarget::Directory(_))) { "/" } else { "" };
-            removed.push(([origin.name.as_str(), slash].concat(), key.number, key.at));
+            removed.push((NameBytes::concat(&[origin.name.as_bytes(), slash.as_bytes()]), key.number, key.at));
         }
     }
     let mut facts = compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
@@ -190,8 +191,8 @@ mod tests {
     #[test]
     fn the_trash_is_indexed() {
         assert!(fails(|state| state.removed.pop_first()));
-        assert!(fails(|state| state.removed.insert(("e".to_owned(), 0), ClusterTime(1))), "another time");
-        assert!(fails(|state| state.removed.insert(("d/a".to_owned(), 1), ClusterTime(1_000))), "only displaced");
+        assert!(fails(|state| state.removed.insert(("e".into(), 0), ClusterTime(1))), "another time");
+        assert!(fails(|state| state.removed.insert(("d/a".into(), 1), ClusterTime(1_000))), "only displaced");
         assert!(fails(|state| state.old_revisions.pop_first()));
         let current = VersionId { inode: FILE, created: CommitNumber(3) };
         assert!(fails(|state| state.old_revisions.insert((current, CommitNumber(3)))));
@@ -228,7 +229,7 @@ mod tests {
         assert!(fails(|state| state.uploads.insert(UploadNonce(9), state.uploads[&UploadNonce(2)].clone())));
         assert!(fails(|state| state.blobs.insert(BlobNumber(3), blob(BlobState::Abandoned))));
         assert!(fails(|state| state.open_uploads.clear()));
-        assert!(fails(|state| state.open_uploads.insert("a".to_owned(), vec![BlobNumber(1)])));
+        assert!(fails(|state| state.open_uploads.insert("a".into(), vec![BlobNumber(1)])));
         assert!(fails(|state| state.request_order.clear()));
         assert!(fails(|state| state.request_order.insert(1, RequestId(7))));
         assert!(fails(|state| state.request_order.insert(0, RequestId(7))));

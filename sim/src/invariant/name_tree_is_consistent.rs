@@ -13,6 +13,7 @@ use crate::inspect::StateTables;
 use dfs_core::id::InodeId;
 use dfs_core::limit::NAME_BYTES_MAX;
 use dfs_core::meta::inspect::{DirectoryState, EntryTarget, InodePlace, InodeRecord, TrashItem};
+use dfs_core::name::NameBytes;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -43,7 +44,8 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
     let (mut named, mut counted) = (0, 0);
     for (inode, record) in &tables.inodes {
         let InodePlace::Linked { count, .. } = record.place else { continue };
-        let others = || tables.links.range((*inode, InodeId(0), String::new())..).take_while(|link| link.0 == *inode);
+        let others =
+            || tables.links.range((*inode, InodeId(0), NameBytes::default())..).take_while(|link| link.0 == *inode);
         let found = if count == 1 { 1 } else { 1 + others().count() };
         if found != count as usize {
             return Err(format!("inode {inode} has {found} names, and its record counts {count}"));
@@ -106,7 +108,7 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
 }
 
 /// Returns the length of a name with a path of `below` bytes below it.
-fn path_length(name: &str, below: u16) -> u16 {
+fn path_length(name: &[u8], below: u16) -> u16 {
     u16::try_from(name.len() + usize::from(below > 0) + usize::from(below)).unwrap_or(u16::MAX)
 }
 

@@ -13,6 +13,7 @@ use crate::inspect::StateTables;
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem};
+use dfs_core::name::NameBytes;
 use dfs_core::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, RemovalReason};
 use std::collections::btree_map::Entry;
@@ -31,7 +32,7 @@ pub(super) struct RequestsTakeEffectOnce {
     /// The blob that each upload has stored.
     stored: BTreeMap<UploadNonce, BlobNumber>,
     /// The names of each file at the last check, each with its directory.
-    names: BTreeMap<InodeId, Vec<(InodeId, String)>>,
+    names: BTreeMap<InodeId, Vec<(InodeId, NameBytes)>>,
     /// The counters at the last check.
     counters: Counters,
 }
@@ -50,7 +51,7 @@ struct NewReplies {
     /// The time of each deletion, and its file. The reply to a deletion of many files does not name them.
     deletions: Vec<(ClusterTime, Option<InodeId>)>,
     /// The names that moves and links have given to files, without their directories.
-    names: BTreeSet<(InodeId, String)>,
+    names: BTreeSet<(InodeId, NameBytes)>,
 }
 
 impl NewReplies {
@@ -69,7 +70,7 @@ impl NewReplies {
                 self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
             }
             Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
-                self.names.insert((file.inode, file.name.base().to_owned()));
+                self.names.insert((file.inode, file.name.base().into()));
             }
             _ => {}
         }
@@ -177,8 +178,8 @@ fn names_of<'t>(
     tables: &'t StateTables,
     file: InodeId,
     record: &'t InodeRecord,
-) -> impl Iterator<Item = (InodeId, &'t String)> {
-    let others = (record.links() > 1).then(|| tables.links.range((file, InodeId(0), String::new())..));
+) -> impl Iterator<Item = (InodeId, &'t NameBytes)> {
+    let others = (record.links() > 1).then(|| tables.links.range((file, InodeId(0), NameBytes::default())..));
     let others = others.into_iter().flatten().take_while(move |link| link.0 == file);
     let first = record.first_link().map(|link| (link.directory, &link.component));
     first.into_iter().chain(others.map(|(_, directory, name)| (*directory, name)))

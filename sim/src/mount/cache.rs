@@ -5,6 +5,7 @@
 use dfs_mount::{Attributes, Entry, InodeNumber, KernelCache};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -97,7 +98,8 @@ impl KernelCache for SharedCaches {
         }
     }
 
-    fn drop_name(&self, directory: InodeNumber, name: &str) {
+    fn drop_name(&self, directory: InodeNumber, name: &OsStr) {
+        let name = &*name.to_string_lossy();
         self.0.lock().names.remove(&(directory, name.to_owned()));
     }
 }

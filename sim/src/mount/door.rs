@@ -59,16 +59,17 @@ impl<'w> Doors<'w> {
             }
             Call::Link(from, to) => drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?),
             Call::Identify(path) => return Ok(Reply::Inode(tree.stat(name(path)?).await?.inode.0)),
-            Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(name(path)?.as_str()).await?.into())),
-            Call::AppendFile(path, bytes) => drop(client.append(name(path)?.as_str(), &bytes[..]).await?),
+            Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(&name(path)?.to_string()).await?.into())),
+            Call::AppendFile(path, bytes) => drop(client.append(&name(path)?.to_string(), &bytes[..]).await?),
             Call::WriteFile(path, bytes) => {
                 let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, attributes) };
                 client.upload(ReaderSource(&bytes[..]), request).await?;
             }
             Call::List(path) => {
-                let request =
-                    ListLevel { start: InodeId::ROOT, prefix: format!("{}/", name(path)?), after: None, limit: 100 };
-                let own = |entry: ListEntry| entry.text()[request.prefix.len()..].trim_end_matches('/').to_owned();
+                let request = ListLevel { start: InodeId::ROOT, prefix: name(path)?.prefix(), after: None, limit: 100 };
+                let own = |entry: ListEntry| {
+                    entry.text().to_string()[request.prefix.len()..].trim_end_matches('/').to_owned()
+                };
                 let names = tree.list_level_page(&request).await?.entries.into_iter().map(own);
                 return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));
             }

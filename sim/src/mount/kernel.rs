@@ -134,7 +134,7 @@ impl Kernel {
             return Ok(cached);
         }
         self.caches().names.remove(&(directory, name.to_owned()));
-        match self.files.look_up(directory, name).await {
+        match self.files.look_up(directory, name.as_ref()).await {
             Ok(entry) => Ok(Some(self.caches().enter(directory, name, &entry))),
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error),
@@ -155,7 +155,7 @@ impl Kernel {
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
-        let entry = self.files.make_directory(directory, name, 0o755, OWNER).await?;
+        let entry = self.files.make_directory(directory, name.as_ref(), 0o755, OWNER).await?;
         self.caches().enter(directory, name, &entry);
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Kernel {
     async fn remove(&self, path: &str, is_directory: bool, lookup: Lookup) -> Result<(), Errno> {
         let (directory, name) = (self.walk(split(path).0, lookup).await?, split(path).1);
         self.find(directory, name, lookup).await?.ok_or(Errno::NOENT)?;
-        self.files.remove(directory, name.to_owned(), is_directory).await?;
+        self.files.remove(directory, name.into(), is_directory).await?;
         self.caches().names.remove(&(directory, name.to_owned()));
         Ok(())
     }
@@ -176,7 +176,7 @@ impl Kernel {
             // Linux does nothing here, even if the old name is from a listing and outdated. The model has no such names.
             return if lookup == Lookup::Cached { Err(Errno::STALE) } else { Ok(()) };
         }
-        self.files.rename(old.clone(), new.clone(), true).await?;
+        self.files.rename((old.0, (&old.1).into()), (new.0, (&new.1).into()), true).await?;
         let names = &mut self.caches().names;
         names.remove(&new);
         if let Some(moved) = names.remove(&old) {
@@ -191,7 +191,7 @@ impl Kernel {
         if self.find(directory, name, Lookup::Fresh).await?.is_some() {
             return Err(Errno::EXIST);
         }
-        let entry = self.files.link(inode, directory, name).await?;
+        let entry = self.files.link(inode, directory, name.as_ref()).await?;
         self.caches().enter(directory, name, &entry);
         Ok(())
     }
@@ -210,7 +210,7 @@ impl Kernel {
             let mut entries = Vec::new();
             self.files.read_directory(handle, offset).await?.fill(|next, name, entry| {
                 let is_full = entries.len() == ENTRIES_PER_REPLY;
-                entries.extend((!is_full).then(|| (next, name.to_owned(), *entry)));
+                entries.extend((!is_full).then(|| (next, name.to_string_lossy().into_owned(), *entry)));
                 is_full
             });
             let Some((next, ..)) = entries.last() else { return Ok(names) };
@@ -235,7 +235,8 @@ impl Kernel {
                         (inode, self.files.open(inode, access.0).await?)
                     }
                     None if access.has(libc::O_CREAT) => {
-                        let (entry, opened) = self.files.create(directory, name, 0o644, OWNER, access.0).await?;
+                        let (entry, opened) =
+                            self.files.create(directory, name.as_ref(), 0o644, OWNER, access.0).await?;
                         (self.caches().enter(directory, name, &entry), opened)
                     }
                     None => return Err(Errno::NOENT),

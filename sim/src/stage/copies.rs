@@ -147,7 +147,7 @@ impl Stage<'_> {
             let mut listing = self.observer().tree().list(format!("{prefix}/"));
             while let Some(info) = listing.next().await? {
                 files += 1;
-                moved += usize::from(!self.is_settled(info.name.as_str()).await?);
+                moved += usize::from(!self.is_settled(&info.name.to_string()).await?);
             }
             require(files > 0 && moved * 100 <= files * percent_max, || format!("{moved} of {files} files are not"))
         };

@@ -29,7 +29,7 @@ impl Stage<'_> {
             let mut files = Vec::new();
             let counted = self.observer().admin().count_copies(None, |file| files.push(file)).await?.unavailable;
             files.retain(|file| file.totals.unavailable > 0);
-            let are_named = files.iter().map(|file| file.name.as_str()).eq(names.iter().copied());
+            let are_named = files.iter().map(|file| file.name.to_string()).eq(names.iter().copied());
             require(counted == chunks && are_named, || format!("fsck counts {counted} in {files:?}"))
         };
         self.step(format_args!("{chunks} chunks of {names:?} are unavailable"), are_counted).await;

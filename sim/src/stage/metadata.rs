@@ -22,6 +22,9 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two checks of the cluster summary.
 pub(super) const SUMMARY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Maximum number of rounds of 240 log entries that [`Stage::cut_log`] writes.
+const CUT_ROUNDS_MAX: u32 = 80;
+
 impl Stage<'_> {
     /// Waits until the leader reports that these storage nodes have the state `health`.
     pub async fn expect_health(&self, nodes: Nodes, health: Health) {
@@ -134,9 +137,9 @@ impl Stage<'_> {
         Ok(timeout(SUMMARY_WAIT, self.observer().admin().status()).await.map_err(late)??)
     }
 
-    /// Waits until the leader's log no longer contains the entries that a follower lacks. Then the follower needs a
-    /// snapshot.
-    pub async fn expect_log_cut(&self, follower: Nodes) {
+    /// Changes files until the leader's log no longer contains the entries that a follower lacks. Then the follower needs a
+    /// snapshot. How many changes that takes depends on the size of the last snapshot.
+    pub async fn cut_log(&self, follower: Nodes) {
         let cut = async {
             let (follower, leader) = (self.find(follower).await?[0], self.find(Nodes::Leader).await?[0]);
             let is_cut = async || {
@@ -144,6 +147,12 @@ impl Stage<'_> {
                 let last = log.entries.last().map(|entry| entry.place).or(log.purged).map(|last| last.index)?;
                 (self.log(leader, u64::MAX)?.purged?.index > last).then_some(())
             };
+            for _ in 0..CUT_ROUNDS_MAX {
+                if is_cut().await.is_some() {
+                    break;
+                }
+                self.churn("filler", 120).await;
+            }
             eventually(is_cut).await
         };
         self.step(format_args!("the leader's log is cut beyond that of {follower:?}"), cut).await;

@@ -273,7 +273,7 @@ impl<'s> Stage<'s> {
             let mut listing = self.user.user.client().tree().list(prefix);
             let mut listed = Vec::new();
             while let Some(info) = listing.next().await? {
-                listed.push(info.name.as_str().to_owned());
+                listed.push(info.name.to_string());
             }
             require(listed == names, || format!("{listed:?} are listed"))
         };

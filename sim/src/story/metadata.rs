@@ -56,7 +56,7 @@ async fn state_directory(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     let follower = stage.inject(Crash, Follower).await;
     stage.churn("churn", 240).await;
-    stage.expect_log_cut(follower).await;
+    stage.cut_log(follower).await;
     stage.recover(follower).await;
     stage.until_whole().await;
     stage.inject(PowerCut, follower).await;
@@ -178,7 +178,7 @@ async fn follower_far_behind(stage: &Stage<'_>) {
     let follower = stage.inject(PowerCut, Follower).await;
     stage.churn("churn", 240).await;
     stage.upload_many("many", 30, 100).await;
-    stage.expect_log_cut(follower).await;
+    stage.cut_log(follower).await;
     stage.recover(follower).await;
     stage.until_whole().await;
     let former = stage.inject(PowerCut, Leader).await;
@@ -197,12 +197,12 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.upload_many("many", 100, 0).await;
     stage.expect_logs_within(LOG_MAX).await;
-    // `count` is enough for the next snapshot, and `bytes` is how much of it the follower has received when the leader
+    // `count` makes the next snapshot large enough, and `bytes` is how much of it the follower has received when the leader
     // dies.
     for (name, count, bytes) in [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))] {
         let follower = stage.inject(PowerCut, Follower).await;
         stage.churn(name, count).await;
-        stage.expect_log_cut(follower).await;
+        stage.cut_log(follower).await;
         stage.expect_logs_within(LOG_MAX).await;
         stage.inject(SlowLink, follower).await;
         let churn = stage.churn(name, 120).spawn();

@@ -2,7 +2,7 @@
 
 use super::health::NOT_SUSPECTED;
 use super::{Stage, Story, kib, mib, milliseconds, seconds, story};
-use crate::fault::FaultKind::{Crash, EmptyDisk, FailingReads, Isolate, Pause, PowerCut, SlowDisk};
+use crate::fault::FaultKind::{Crash, EmptyDisk, FailingReads, HungSync, Isolate, Pause, PowerCut, SlowDisk};
 use crate::stage::Nodes::{AllMetadata, AllStorage, Holder, Leader, Metadata, NonHolder, Storage};
 use dfs_core::wire::metadata::Health;
 
@@ -340,10 +340,12 @@ async fn source_dies(stage: &Stage<'_>) {
 async fn target_dies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.expect_copies("a", 3).await;
+    let target = stage.inject(HungSync, NonHolder("a")).await;
     stage.inject(PowerCut, Holder("a", 0, 0)).await;
-    stage.wait(seconds(26)).await;
+    // Repair begins, and the copies that reach the target never become durable.
+    stage.wait(seconds(36)).await;
+    stage.inject(PowerCut, target).await;
     stage.inject(SlowDisk, AllStorage).await;
-    let target = stage.inject(PowerCut, NonHolder("a")).await;
     stage.wait(seconds(15)).await;
     stage.recover(target).await;
     for (moment, id) in [(400, 1), (450, 2), (500, 3), (550, 4)] {

@@ -104,7 +104,7 @@ pub fn what_is_not_supported_is_refused() {
     needs!();
     let mount = Mounted::shared();
     mount.run(
-        r#"touch f g; fails multibyte touch $'a\nb'; fails multibyte touch $'\xff'; fails 'too long' touch $(printf %0256d 0)
+        r#"touch f g; fails 'too long' touch $(printf %0256d 0)
         fails supported fallocate -z -l 100 f; fails 'too large' truncate -s 1P f; is $'f\ng' ls"#,
     );
     assert_eq!(renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::EXCHANGE), Err(Errno::INVAL));

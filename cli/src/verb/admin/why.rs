@@ -4,6 +4,7 @@ use super::{events, nodes, rebalance, status};
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::moment::span;
 use crate::view::output::show;
@@ -36,7 +37,7 @@ pub struct WhyArgs {
     #[arg(value_name = "FILE|CHUNK|NODE", required_unless_present = "name", conflicts_with = "name")]
     subject: Option<String>,
     /// Name of a file, also if it looks like a chunk or a node
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]

@@ -4,6 +4,7 @@ use super::upload;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_interruptible;
 use crate::view::json;
 use crate::view::output::print;
@@ -35,7 +36,7 @@ pub struct AppendArgs {
     #[arg(short, long, value_name = "PATH")]
     file: PathBuf,
     /// Name of the file to append to
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: FileName,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
@@ -50,7 +51,7 @@ pub struct AppendArgs {
 impl AppendArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_interruptible(async |world| {
-            let progress = ProgressDisplay::new("appending to", self.name.as_str(), self.quiet || self.json);
+            let progress = ProgressDisplay::new("appending to", &self.name.to_string(), self.quiet || self.json);
             let request = UploadRequest {
                 replace: Replace::Append,
                 progress: &progress,

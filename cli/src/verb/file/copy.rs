@@ -3,6 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
@@ -23,10 +24,10 @@ Copies take no time and no space: both files use the same data until one of them
 #[command(after_help = EXAMPLES)]
 pub struct CopyArgs {
     /// File or directory to copy
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = file_name())]
     from: FileName,
     /// Name of the copy
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = file_name())]
     to: FileName,
     /// Replace existing files
     #[arg(long)]

@@ -5,11 +5,12 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::many_files::{check_complete, failure_notes};
+use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, Removal};
+use dfs_client::{Client, NameBytes, Removal};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
@@ -43,14 +44,14 @@ pub struct DeleteArgs {
 #[group(required = true, multiple = false)]
 struct Target {
     /// Name of the file to delete
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Inode number of the file to delete; another file that has taken its name is kept
     #[arg(long)]
     id: Option<InodeId>,
     /// Delete everything whose name begins with this text; end it with / for a directory
-    #[arg(short, long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    recursive: Option<String>,
+    #[arg(short, long, value_name = "PREFIX", value_parser = name_prefix())]
+    recursive: Option<NameBytes>,
 }
 
 impl DeleteArgs {
@@ -80,7 +81,7 @@ impl DeleteArgs {
         )
     }
 
-    async fn delete_all(&self, world: &World, client: &Client, prefix: &str) -> Result<String, Failure> {
+    async fn delete_all(&self, world: &World, client: &Client, prefix: &NameBytes) -> Result<String, Failure> {
         if !self.yes {
             let mut found = Removal::default();
             let mut listing = client.tree().list(prefix);
@@ -92,7 +93,7 @@ impl DeleteArgs {
             }
         }
         let mut failed = failure_notes("not deleted");
-        summary(prefix, client.tree().delete_all(prefix, |entry, error| failed(&entry.text(), error)).await)
+        summary(prefix, client.tree().delete_all(prefix, |entry, error| failed(&entry.text().to_string(), error)).await)
     }
 }
 
@@ -107,7 +108,7 @@ fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     }
 }
 
-fn question(prefix: &str, found: &Removal) -> String {
+fn question(prefix: &NameBytes, found: &Removal) -> String {
     format!("delete {} whose names begin with {prefix:?}? [y/N] ", counted(found))
 }
 
@@ -121,7 +122,7 @@ fn counted(removal: &Removal) -> String {
 }
 
 /// Describes the result of a deletion. Fails if files with the prefix may be left, or if there were none.
-fn summary(prefix: &str, removal: Removal) -> Result<String, Failure> {
+fn summary(prefix: &NameBytes, removal: Removal) -> Result<String, Failure> {
     let mut deleted = format!("deleted {}", counted(&removal));
     let Removal { files, directories, gone, failed, stopped, .. } = removal;
     if gone > 0 {
@@ -148,25 +149,25 @@ mod tests {
 
     #[test]
     fn the_question_says_that_a_prefix_is_meant() {
-        let asked = question("photos", &Removal { files: 3, bytes: 2048, ..Removal::default() });
+        let asked = question(&"photos".into(), &Removal { files: 3, bytes: 2048, ..Removal::default() });
         assert_eq!(asked, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
-        let asked = question("a", &Removal { directories: 1, ..Removal::default() });
+        let asked = question(&"a".into(), &Removal { directories: 1, ..Removal::default() });
         assert_eq!(asked, "delete 0 files (0 B) and 1 directory whose names begin with \"a\"? [y/N] ");
     }
 
     #[test]
     fn the_exit_code_says_whether_all_is_deleted() {
         let done = || Removal { files: 2, bytes: 2048, ..Removal::default() };
-        assert_eq!(summary("a/", done()).unwrap(), "deleted 2 files (2 KiB)");
-        let told = summary("a/", Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
+        assert_eq!(summary(&"a/".into(), done()).unwrap(), "deleted 2 files (2 KiB)");
+        let told = summary(&"a/".into(), Removal { files: 1, bytes: 1, gone: 3, ..Removal::default() }).unwrap();
         assert_eq!(told, "deleted 1 file (1 B), 3 already gone or replaced");
-        let failure = summary("a/", Removal { failed: 1, ..done() }).unwrap_err();
+        let failure = summary(&"a/".into(), Removal { failed: 1, ..done() }).unwrap_err();
         assert_eq!(
             (failure.exit, failure.message.as_str()),
             (Exit::Failure, "deleted 2 files (2 KiB); 1 could not be deleted")
         );
-        assert_eq!(summary("a/", Removal::default()).unwrap_err().exit, Exit::NotFound);
-        let failure = summary("a/", Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
+        assert_eq!(summary(&"a/".into(), Removal::default()).unwrap_err().exit, Exit::NotFound);
+        let failure = summary(&"a/".into(), Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
         assert_eq!(failure.exit, Exit::Refused);
         assert!(failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "), "{failure}");
     }

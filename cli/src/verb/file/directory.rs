@@ -3,6 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -26,7 +27,7 @@ To delete a directory with everything in it, use delete -r NAME/.";
 #[command(after_help = MAKE_EXAMPLES)]
 pub struct MakeDirectoryArgs {
     /// Name of the directory; missing parent directories are created too
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: FileName,
     #[command(flatten)]
     common: CommonArgs,
@@ -36,7 +37,7 @@ pub struct MakeDirectoryArgs {
 #[command(after_help = REMOVE_EXAMPLES)]
 pub struct RemoveDirectoryArgs {
     /// Name of the directory
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: FileName,
     #[command(flatten)]
     common: CommonArgs,

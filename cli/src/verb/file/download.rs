@@ -5,6 +5,7 @@ mod tree;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::local::local_file::{directory_of, is_stdout, is_stream, open_stream, sync};
 use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode, set_modified};
@@ -13,7 +14,7 @@ use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::{ArgGroup, Args};
-use dfs_client::{Client, DownloadRequest, FileReader, Progress};
+use dfs_client::{Client, DownloadRequest, FileReader, NameBytes, Progress};
 use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
@@ -21,8 +22,10 @@ use dfs_core::time::FileTime;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
 use dfs_transport::world::World;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -42,11 +45,11 @@ Downloaded files belong to the user who runs the command. With --privileged, any
 #[command(group(ArgGroup::new("what").required(true).args(["name", "recursive"])))]
 pub struct DownloadArgs {
     /// Name of the file in the cluster
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Directory in the cluster to download with everything below it; "" is the root
     #[arg(short, long, value_name = "DIR")]
-    recursive: Option<String>,
+    recursive: Option<NameBytes>,
     /// Local file, or local directory with -r; - is standard output [default: the base name]
     #[arg(short, long, value_name = "PATH")]
     out: Option<PathBuf>,
@@ -104,7 +107,7 @@ impl DownloadArgs {
                 let download = Download { world, client, arguments: &self, kept: &kept, leftovers: Arc::default() };
                 match (&self.name, &self.recursive) {
                     (Some(name), _) => download.one(name).await,
-                    (None, directory) => download.tree(directory.as_deref().unwrap_or_default()).await,
+                    (None, directory) => download.tree(&directory.clone().unwrap_or_default()).await,
                 }
             },
         );
@@ -148,9 +151,9 @@ impl DownloadArgs {
 impl Download<'_> {
     async fn one(&self, name: &FileName) -> Result<(), Failure> {
         let arguments = self.arguments;
-        let progress = ProgressDisplay::new(arguments.verb(), name.as_str(), arguments.is_quiet());
+        let progress = ProgressDisplay::new(arguments.verb(), &name.to_string(), arguments.is_quiet());
         // The last component of a valid name has no slash and is not `..`, so the file stays in the current directory.
-        let out = arguments.out.as_deref().unwrap_or(Path::new(name.base()));
+        let out = arguments.out.as_deref().unwrap_or(Path::new(OsStr::from_bytes(name.base())));
         let out = (!arguments.verify_only && !arguments.writes_to_stdout()).then_some(out);
         let found = self.client.tree().stat(name.clone()).await.map_err(Failure::from);
         let result = match &found {
@@ -194,7 +197,7 @@ impl Download<'_> {
     ) -> Result<Transferred, Failure> {
         let request = self.arguments.request();
         if let Some(out) = out.filter(|out| !is_stream(out) || special_file::is_at(out, file.attributes.file_type)) {
-            return self.save(file, out, Path::new(file.name.base()), request, progress).await;
+            return self.save(file, out, Path::new(OsStr::from_bytes(file.name.base())), request, progress).await;
         }
         // A program may wait for the first bytes.
         let request = DownloadRequest { starts_early: !self.arguments.verify_only, ..request };
@@ -334,7 +337,7 @@ impl Download<'_> {
     async fn correct_bytes(&self, file: &FileInfo, copy: File) -> Result<u64, Failure> {
         // With -r, many files share one progress display, which counts only downloaded bytes.
         let quiet = self.arguments.is_quiet() || self.arguments.recursive.is_some();
-        let progress = ProgressDisplay::new("checking", file.name.as_str(), quiet);
+        let progress = ProgressDisplay::new("checking", &file.name.to_string(), quiet);
         progress.started(None);
         Ok(self.client.verified_prefix(file, MeasuredReader { file: copy, progress }).await?)
     }

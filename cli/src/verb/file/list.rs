@@ -10,7 +10,7 @@ use crate::view::output::print;
 use crate::view::table::Table;
 use clap::Args;
 use dfs_client::report::{DeletedFileReport, EntryReport, OpenUploadReport, chunk_count};
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, NameBytes};
 use dfs_core::id::{BlobNumber, InodeId};
 use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
 use dfs_core::name::FileName;
@@ -33,7 +33,7 @@ Examples:
 pub struct ListArgs {
     /// List only names that begin with this text
     #[arg(short, long, default_value = "", hide_default_value = true)]
-    prefix: String,
+    prefix: NameBytes,
     /// List directories instead of the files below them
     #[arg(long, value_name = "/", value_parser = ["/"])]
     delimiter: Option<String>,
@@ -98,7 +98,7 @@ impl ListArgs {
 
     async fn list_existing(&self, client: &Client) -> Result<(), Failure> {
         let prefix = || self.prefix.clone();
-        let entries = async |after: Option<&String>, limit| {
+        let entries = async |after: Option<&NameBytes>, limit| {
             let after = after.cloned();
             let EntryPage { mut entries, more } = match self.delimiter {
                 Some(_) => {

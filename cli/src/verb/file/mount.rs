@@ -7,6 +7,7 @@ use crate::command::connect::{self, ClusterArgs};
 use crate::command::exit::Exit;
 use crate::command::failure::{Failure, plain};
 use crate::command::interrupt::Interrupt;
+use crate::command::name_argument::directory_name;
 use crate::command::runtime;
 use crate::lab::launcher::Layout;
 use crate::view::logging::Repeats;
@@ -45,7 +46,7 @@ pub struct MountArgs {
     #[arg(long)]
     read_only: bool,
     /// Mount only this directory of the cluster
-    #[arg(long, value_name = "NAME", value_parser = |text: &str| FileName::new(text.trim_end_matches('/')))]
+    #[arg(long, value_name = "NAME", value_parser = directory_name())]
     prefix: Option<FileName>,
     /// Let other users use the mount, as far as permissions allow
     #[arg(long)]

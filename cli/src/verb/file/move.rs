@@ -3,6 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -22,10 +23,10 @@ The move is atomic, also for a directory with everything below it. It never repl
 #[command(after_help = EXAMPLES)]
 pub struct MoveArgs {
     /// File or directory to move
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = file_name())]
     from: FileName,
     /// New name of the file or directory
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = file_name())]
     to: FileName,
     /// Print errors only
     #[arg(short, long)]
@@ -66,7 +67,7 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
             Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
                 .hint(format_args!("choose a name outside of {from}"))
         }
-        ClientError::Refused(refusal @ Refusal::NameTooLong) => {
+        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => {
             Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
                 .hint("choose a shorter name")
         }
@@ -85,7 +86,7 @@ mod tests {
             (ClientError::NameExists { name: to.clone() }, Exit::AlreadyExists, "b/c already exists"),
             (ClientError::Refused(Refusal::NameConflict), Exit::AlreadyExists, "below a file"),
             (ClientError::Refused(Refusal::MoveIntoItself), Exit::Refused, "into itself"),
-            (ClientError::Refused(Refusal::NameTooLong), Exit::Refused, "exceed 1024 bytes"),
+            (ClientError::Refused(Refusal::NameTooLong), Exit::Refused, "exceed 32768 bytes"),
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.exit, exit);

@@ -4,13 +4,14 @@ use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::{directory_name, file_name};
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::report::PurgeReport;
-use dfs_client::{Client, ClientError, Removal};
+use dfs_client::{Client, ClientError, NameBytes, Removal};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
@@ -50,13 +51,13 @@ pub struct PurgeArgs {
 #[group(required = true, multiple = false)]
 struct Target {
     /// Name that the file had
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "NAME", value_parser = file_name())]
     file: Option<FileName>,
     /// The same as NAME
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Purge everything that was in this directory or below it
-    #[arg(short, long, value_name = "DIR", value_parser = |name: &str| FileName::new(name.trim_end_matches('/')))]
+    #[arg(short, long, value_name = "DIR", value_parser = directory_name())]
     recursive: Option<FileName>,
     /// Purge everything that can be restored
     #[arg(long)]
@@ -92,11 +93,11 @@ impl PurgeArgs {
 
 impl Target {
     /// Returns the text with which the purged names begin, and true if it is the whole name.
-    fn selection(&self) -> (String, bool) {
+    fn selection(&self) -> (NameBytes, bool) {
         match (self.file.as_ref().or(self.name.as_ref()), &self.recursive) {
-            (Some(name), _) => (name.to_string(), true),
-            (None, Some(directory)) => (format!("{directory}/"), false),
-            (None, None) => (String::new(), false),
+            (Some(name), _) => (name.into(), true),
+            (None, Some(directory)) => (directory.prefix(), false),
+            (None, None) => (NameBytes::default(), false),
         }
     }
 
@@ -127,9 +128,9 @@ impl Target {
 }
 
 /// Counts the files and directories that would be purged.
-async fn find(client: &Client, prefix: &str, whole_name: bool) -> Result<Removal, ClientError> {
+async fn find(client: &Client, prefix: &NameBytes, whole_name: bool) -> Result<Removal, ClientError> {
     let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
-    let mut request = ListDeleted { prefix: prefix.to_owned(), whole_name, after: None, limit };
+    let mut request = ListDeleted { prefix: prefix.clone(), whole_name, after: None, limit };
     let mut found = Removal::default();
     loop {
         let page = client.tree().list_deleted_page(&request).await?;
@@ -164,7 +165,7 @@ mod tests {
     #[test]
     fn a_directory_does_not_select_names_that_only_begin_like_it() {
         let selections = targets().map(|target| target.selection());
-        assert_eq!(selections, [("a".to_owned(), true), ("a/".to_owned(), false), (String::new(), false)]);
+        assert_eq!(selections, [("a".into(), true), ("a/".into(), false), (NameBytes::default(), false)]);
     }
 
     #[test]

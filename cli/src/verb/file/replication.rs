@@ -3,6 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::count;
@@ -26,7 +27,7 @@ For a directory, all files below it get the number, also those that had more cop
 #[command(after_help = EXAMPLES)]
 pub struct ReplicationArgs {
     /// Name of the file or directory
-    #[arg(short, long, value_parser = |name: &str| FileName::new(name.trim_end_matches('/')))]
+    #[arg(short, long, value_parser = directory_name())]
     name: FileName,
     /// New number of copies
     #[arg(long, value_name = "N", group = "change", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]

@@ -4,6 +4,7 @@
 
 use crate::command::connect::ClusterArgs;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
 use crate::view::moment::utc;
@@ -30,7 +31,7 @@ The inode number identifies the file for its whole life, whatever its names. The
 #[command(after_help = EXAMPLES)]
 pub struct StatArgs {
     /// Name of the file
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: FileName,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]

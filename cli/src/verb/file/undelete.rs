@@ -4,12 +4,13 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::many_files::{check_complete, failure_notes};
+use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
 use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, ClientError, EarlierOperation, Replace, Restoration, RestoreScope};
+use dfs_client::{Client, ClientError, EarlierOperation, NameBytes, Replace, Restoration, RestoreScope};
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, ListEntry};
@@ -38,7 +39,7 @@ pub struct UndeleteArgs {
     #[command(flatten)]
     target: Target,
     /// Restore the file under this name
-    #[arg(long, value_name = "NAME", conflicts_with = "recursive")]
+    #[arg(long, value_name = "NAME", conflicts_with = "recursive", value_parser = file_name())]
     to: Option<FileName>,
     /// Replace an existing file
     #[arg(long, conflicts_with = "recursive")]
@@ -57,14 +58,14 @@ pub struct UndeleteArgs {
 #[group(required = true, multiple = false)]
 struct Target {
     /// Name of the file, to restore the version that was deleted or replaced last
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Inode number or revision to restore, as `list --deleted` shows it
     #[arg(long, value_parser = parse_id)]
     id: Option<FileTarget>,
     /// Undo the last removal of names that begin with this text; end it with / for a directory
     #[arg(short, long, value_name = "PREFIX")]
-    recursive: Option<String>,
+    recursive: Option<NameBytes>,
 }
 
 /// Parses an inode number such as `17`, or a revision such as `17@230`.
@@ -107,10 +108,11 @@ impl UndeleteArgs {
         Ok(())
     }
 
-    async fn restore_all(&self, client: &Client, prefix: &str) -> Result<(), Failure> {
+    async fn restore_all(&self, client: &Client, prefix: &NameBytes) -> Result<(), Failure> {
         let scope = self.since.map_or(RestoreScope::LastOperation, RestoreScope::Since);
         let mut failed = failure_notes("not restored");
-        let restoration = client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text(), error)).await;
+        let restoration =
+            client.tree().restore_all(prefix, scope, |entry, error| failed(&entry.text().to_string(), error)).await;
         let earlier = earlier_operations(&restoration.earlier);
         let outcome = summary(prefix, restoration).map(|restored| self.report(&restored));
         if let Some(earlier) = earlier {
@@ -173,7 +175,7 @@ fn explain(error: ClientError) -> Failure {
 }
 
 /// Describes the result of `-r`. Fails if files with the prefix may be left, or if there were none.
-fn summary(prefix: &str, restoration: Restoration) -> Result<String, Failure> {
+fn summary(prefix: &NameBytes, restoration: Restoration) -> Result<String, Failure> {
     let Restoration { files, directories, bytes, blocked, failed, stopped, earlier } = restoration;
     let mut restored = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
     if directories > 0 {
@@ -213,9 +215,9 @@ mod tests {
     #[test]
     fn an_inode_that_has_a_name_is_not_restored_but_its_old_revision_is() {
         let name = |id, links| last_name(&parse_id(id).unwrap(), FileInfo { links, ..file_info("a", 1) });
-        assert_eq!(name("7", 0).unwrap().as_str(), "a");
+        assert_eq!(name("7", 0).unwrap().to_string().as_str(), "a");
         assert_eq!(name("7", 1).unwrap_err().message, "inode 7 already exists as a");
-        assert_eq!(name("7@230", 1).unwrap().as_str(), "a");
+        assert_eq!(name("7@230", 1).unwrap().to_string().as_str(), "a");
     }
 
     #[test]
@@ -226,23 +228,23 @@ mod tests {
         let text = earlier_operations(&many).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!((lines[2], lines.len()), ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2));
-        let too_recent = summary("a/", Restoration { earlier: many, ..Restoration::default() }).unwrap_err();
+        let too_recent = summary(&"a/".into(), Restoration { earlier: many, ..Restoration::default() }).unwrap_err();
         assert!(too_recent.exit == Exit::NotFound && too_recent.message.contains("in this time"), "{too_recent}");
     }
 
     #[test]
     fn the_exit_code_says_whether_all_is_restored() {
         let done = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
-        assert_eq!(summary("a/", done()).unwrap(), "restored 2 files (2 KiB)");
-        let only_directory = summary("a/", Restoration { directories: 1, ..Restoration::default() }).unwrap();
+        assert_eq!(summary(&"a/".into(), done()).unwrap(), "restored 2 files (2 KiB)");
+        let only_directory = summary(&"a/".into(), Restoration { directories: 1, ..Restoration::default() }).unwrap();
         assert_eq!(only_directory, "restored 0 files (0 B) and 1 directory");
-        let some_blocked = summary("a/", Restoration { blocked: 3, ..done() }).unwrap();
+        let some_blocked = summary(&"a/".into(), Restoration { blocked: 3, ..done() }).unwrap();
         assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
-        let all_blocked = summary("a/", Restoration { blocked: 1, ..Restoration::default() }).unwrap_err();
+        let all_blocked = summary(&"a/".into(), Restoration { blocked: 1, ..Restoration::default() }).unwrap_err();
         assert_eq!(all_blocked.exit, Exit::AlreadyExists);
-        assert_eq!(summary("a/", Restoration { failed: 1, ..done() }).unwrap_err().exit, Exit::Failure);
-        assert_eq!(summary("a/", Restoration::default()).unwrap_err().exit, Exit::NotFound);
-        let failure = summary("a/", Restoration { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
+        assert_eq!(summary(&"a/".into(), Restoration { failed: 1, ..done() }).unwrap_err().exit, Exit::Failure);
+        assert_eq!(summary(&"a/".into(), Restoration::default()).unwrap_err().exit, Exit::NotFound);
+        let failure = summary(&"a/".into(), Restoration { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
         assert!(failure.message.starts_with("restored 2 files (2 KiB), then stopped: "), "{failure}");
     }
 }

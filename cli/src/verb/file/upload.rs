@@ -5,6 +5,7 @@ mod tree;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::file_name;
 use crate::command::runtime;
 use crate::local::local_file::{Links, to_read};
 use crate::view::output::{JsonLines, note};
@@ -43,7 +44,7 @@ pub struct UploadArgs {
     #[arg(short, long, value_name = "DIR", conflicts_with = "file")]
     recursive: Option<PathBuf>,
     /// Name for the file in the cluster, or for the directory with -r [default: the local base name]
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// With -r, upload what symbolic links point to, instead of the links
     #[arg(long, requires = "recursive")]
@@ -153,7 +154,7 @@ impl UploadArgs {
             client.close().await;
             return outcome;
         }
-        let progress = ProgressDisplay::new("uploading", name.as_str(), self.quiet || self.json);
+        let progress = ProgressDisplay::new("uploading", &name.to_string(), self.quiet || self.json);
         let uploaded = self.upload_one(world, request, &progress).await;
         if uploaded.is_ok() {
             progress.finish("uploaded");
@@ -316,7 +317,6 @@ pub fn base_name(path: &Path) -> Result<FileName, Failure> {
             .hint("choose another name with --name")
     };
     let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;
-    let base = base.to_str().ok_or_else(|| unusable("a name must be valid UTF-8"))?;
     FileName::new(base).map_err(|error| unusable(&error.to_string()))
 }
 
@@ -328,8 +328,9 @@ mod tests {
 
     #[test]
     fn a_file_is_stored_under_its_base_name() {
-        assert_eq!(base_name(Path::new("/a/b c.txt")).unwrap().as_str(), "b c.txt");
-        for path in [OsStr::new("/"), OsStr::new(".."), OsStr::from_bytes(b"a/\xff"), OsStr::new("a/b\nc")] {
+        assert_eq!(base_name(Path::new("/a/b c.txt")).unwrap().to_string().as_str(), "b c.txt");
+        assert_eq!(base_name(Path::new(OsStr::from_bytes(b"a/\xff\n"))).unwrap().as_bytes(), b"\xff\n");
+        for path in [OsStr::new("/"), OsStr::new("..")] {
             let failure = base_name(Path::new(path)).unwrap_err();
             assert_eq!(failure.exit, Exit::Usage);
             assert!(failure.hint.unwrap().contains("--name"));

@@ -3,6 +3,7 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::runtime::run_with_client;
 use crate::view::moment::span;
 use crate::view::output::show;
@@ -10,7 +11,7 @@ use crate::view::progress::ProgressDisplay;
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::report::VerifyReport;
-use dfs_client::{AffectedFile, Client, CopyCounts, Progress, Verification, VerificationReport};
+use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verification, VerificationReport};
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
@@ -50,11 +51,11 @@ pub struct VerifyArgs {
 #[group(required = true, multiple = false)]
 struct Target {
     /// Name of the file to verify
-    #[arg(short, long)]
+    #[arg(short, long, value_parser = file_name())]
     name: Option<FileName>,
     /// Verify all files whose names begin with this text; end it with / for a directory
-    #[arg(short, long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    prefix: Option<String>,
+    #[arg(short, long, value_parser = name_prefix())]
+    prefix: Option<NameBytes>,
     /// Verify all files
     #[arg(long)]
     all: bool,
@@ -83,8 +84,8 @@ impl VerifyArgs {
 
     async fn verify(&self, client: &Client, results: &Verification) -> Result<(), Failure> {
         let Target { name, prefix, .. } = &self.target;
-        let prefix = prefix.as_deref().unwrap_or_default();
-        let shown = name.as_ref().map_or(prefix, FileName::as_str);
+        let prefix = &prefix.clone().unwrap_or_default();
+        let shown = &name.as_ref().map_or_else(|| prefix.to_string(), FileName::to_string);
         let shown = if shown.is_empty() { "all files" } else { shown };
         let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
         let mut work = pin!(async {
@@ -117,7 +118,7 @@ impl VerifyArgs {
 }
 
 /// Returns the total size of all files whose names begin with `prefix`, or `None` if they cannot be listed.
-async fn total_size(client: &Client, prefix: &str) -> Option<u64> {
+async fn total_size(client: &Client, prefix: &NameBytes) -> Option<u64> {
     let (mut listing, mut total) = (client.tree().list(prefix), 0);
     while let Some(file) = listing.next().await.ok()? {
         total += file.size;

@@ -151,7 +151,7 @@ fn create(
         )),
         Some(NewName { path, directory, replaced }) => {
             if let Some(replaced) = replaced {
-                let link = Link { directory, component: path.name.base().to_owned() };
+                let link = Link { directory, component: path.name.base().into() };
                 let old =
                     removal::unlink(tx, &link, EntryTarget::File(replaced), RemovalReason::Replaced, path.parents)?
                         .attributes;
@@ -165,7 +165,7 @@ fn create(
                     attributes.owner = attributes.owner.or(old.owner);
                 }
             }
-            InodePlace::Linked { first: entries::add(tx, path, target, 0)?, count: 1 }
+            InodePlace::Linked { first: entries::add(tx, path, target, None)?, count: 1 }
         }
     };
     let source = commit.base.map(|base| tx.get(INODES, base.inode)).transpose()?.flatten();

@@ -7,6 +7,7 @@ use crate::limit::NAME_BYTES_MAX;
 use crate::meta::cluster::query;
 use crate::meta::state::OPEN_UPLOADS;
 use crate::meta::table::{PageBudget, StateError, StateReader};
+use crate::name::NameBytes;
 use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{ListUploads, OpenUpload, UploadList};
 
@@ -17,9 +18,9 @@ pub fn list_uploads(view: &dyn StateReader, request: &ListUploads) -> Result<Upl
         return Ok(page);
     }
     let now = query::time(view)?;
-    let after = request.after.as_ref().map(|(name, blob)| (name.as_str(), *blob));
-    let after = after.filter(|(name, _)| *name >= request.prefix.as_str());
-    let start = after.map_or(request.prefix.as_str(), |(name, _)| name).to_owned();
+    let after = request.after.as_ref().map(|(name, blob)| (name.as_bytes(), *blob));
+    let after = after.filter(|(name, _)| *name >= &request.prefix[..]);
+    let start: NameBytes = after.map_or(&request.prefix[..], |(name, _)| name).into();
     let mut room = PageBudget::new(request.limit);
     let mut names = OPEN_UPLOADS.range(start..).scan();
     while let Some((name, blobs)) = names.next(view)? {
@@ -27,7 +28,7 @@ pub fn list_uploads(view: &dyn StateReader, request: &ListUploads) -> Result<Upl
             break;
         }
         // The newest uploads of a name come first, so earlier pages have those with higher ids.
-        let is_next = |blob: &BlobNumber| after.is_none_or(|(last, seen)| last != name || *blob < seen);
+        let is_next = |blob: &BlobNumber| after.is_none_or(|(last, seen)| *last != *name || *blob < seen);
         for blob in blobs.into_iter().filter(is_next) {
             if !room.take(name.len()) {
                 page.more = true;

@@ -11,7 +11,7 @@ use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{path, replication};
 use crate::model::{FileType, UploadTarget};
-use crate::name::FileName;
+use crate::name::{FileName, InvalidName, NameBytes};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 use crate::time::FileTime;
@@ -90,7 +90,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     let mut blobs = of_name(&tx.state, &name)?;
     blobs.insert(0, blob);
     blobs.truncate(OPEN_UPLOADS_PER_NAME_MAX);
-    tx.put(OPEN_UPLOADS, name.to_string(), &blobs);
+    tx.put(OPEN_UPLOADS, NameBytes::from(&name), &blobs);
     let record = UploadRecord { blob, user: tx.request.user.clone(), name, size_hint, source_time };
     tx.put(UPLOADS, nonce, &record);
     tx.counters.open_uploads += 1;
@@ -154,9 +154,10 @@ pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileN
         UploadTarget::Inode(id) => Ok(name_of(*id)?),
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => match path.start {
             InodeId::ROOT => Ok(path.name.clone()),
-            start => {
-                FileName::new(format!("{}/{}", name_of(start)?, path.name)).map_err(|_| Refusal::NameTooLong.into())
-            }
+            start => name_of(start)?.join(path.name.as_bytes()).map_err(|invalid| match invalid {
+                InvalidName::TooDeep => Refusal::TooDeep.into(),
+                _ => Refusal::NameTooLong.into(),
+            }),
         },
     }
 }
@@ -169,16 +170,16 @@ pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateEr
     let mut blobs = of_name(&tx.state, &name)?;
     blobs.retain(|listed| *listed != blob);
     if blobs.is_empty() {
-        tx.delete(OPEN_UPLOADS, name.to_string());
+        tx.delete(OPEN_UPLOADS, NameBytes::from(&name));
     } else {
-        tx.put(OPEN_UPLOADS, name.to_string(), &blobs);
+        tx.put(OPEN_UPLOADS, NameBytes::from(&name), &blobs);
     }
     Ok(())
 }
 
 /// Returns the blobs of the open uploads of a name, newest first.
 pub fn of_name(view: &dyn StateReader, name: &FileName) -> Result<Vec<BlobNumber>, StateError> {
-    Ok(OPEN_UPLOADS.get(view, name.to_string())?.unwrap_or_default())
+    Ok(OPEN_UPLOADS.get(view, name.into())?.unwrap_or_default())
 }
 
 /// The records of an open upload.

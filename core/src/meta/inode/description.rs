@@ -2,7 +2,7 @@
 
 use super::inodes;
 use crate::id::InodeId;
-use crate::limit::NAME_BYTES_MAX;
+use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
     DirectoryState, InodeBody, InodePlace, InodeRecord, Link, OldVersion, VersionLayout, VersionRecord,
 };
@@ -14,15 +14,17 @@ use crate::quorum::Redundancy;
 
 /// Returns the whole name of an entry.
 pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, StateError> {
-    let (mut text, mut directory) = (link.component.clone(), link.directory);
+    let (mut components, mut directory) = (vec![link.component.to_vec()], link.directory);
     while directory != InodeId::ROOT {
         let record = inodes::referred(view, directory)?;
         // Without the limit, directories that contain each other would make this an endless loop.
         let above =
-            record.first_link().filter(|_| text.len() <= NAME_BYTES_MAX).ok_or_else(|| INODES.damaged(directory))?;
-        (text, directory) = (format!("{}/{text}", above.component), above.directory);
+            record.first_link().filter(|_| components.len() < DEPTH_MAX).ok_or_else(|| INODES.damaged(directory))?;
+        components.push(above.component.to_vec());
+        directory = above.directory;
     }
-    FileName::new(text).map_err(|_| INODES.damaged(link.directory).into())
+    components.reverse();
+    FileName::new(components.join(&b'/')).map_err(|_| INODES.damaged(link.directory).into())
 }
 
 /// Returns a whole name that an inode has, or the last one that it had.

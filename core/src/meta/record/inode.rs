@@ -4,6 +4,7 @@ use super::{TrashKey, VersionRecord};
 use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
 use crate::model::{ExtendedAttributes, FileAttributes};
+use crate::name::NameBytes;
 use crate::quorum::Redundancy;
 use crate::time::FileTime;
 use serde::{Deserialize, Serialize};
@@ -45,7 +46,7 @@ pub struct Link {
     /// The directory.
     pub directory: InodeId,
     /// The name in it, without a slash.
-    pub component: String,
+    pub component: NameBytes,
 }
 
 /// What only a file has, or only a directory.
@@ -67,6 +68,8 @@ pub struct DirectoryState {
     /// Upper bound for the length of the longest path below the directory, in bytes. It never decreases. It shows whether a move
     /// could make a name too long.
     pub longest: u16,
+    /// The same for the number of components.
+    pub deepest: u16,
     /// False if the directory was only created as a parent, and can disappear with its last entry.
     pub is_kept: bool,
     /// The redundancy of new files below the directory; absent for that of its parent.

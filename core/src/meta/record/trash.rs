@@ -4,7 +4,7 @@ use super::{EntryTarget, VersionId};
 use crate::id::OperationId;
 use crate::meta::table::Key;
 use crate::model::RemovalReason;
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -67,10 +67,10 @@ pub struct TrashOrigin {
 
 impl TrashRecord {
     /// Returns the key of this item in the index of removed names, if users can list it.
-    pub fn listed_as(&self, key: TrashKey) -> Option<(String, Reverse<u64>)> {
+    pub fn listed_as(&self, key: TrashKey) -> Option<(NameBytes, Reverse<u64>)> {
         let name = &self.origin.as_ref().filter(|_| key.retention == Retention::Grace)?.name;
-        let slash = if matches!(self.item, TrashItem::Entry(EntryTarget::Directory(_))) { "/" } else { "" };
-        Some((format!("{name}{slash}"), Reverse(key.number)))
+        let is_directory = matches!(self.item, TrashItem::Entry(EntryTarget::Directory(_)));
+        Some((if is_directory { name.prefix() } else { name.into() }, Reverse(key.number)))
     }
 }
 

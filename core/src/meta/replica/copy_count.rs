@@ -2,7 +2,7 @@
 
 use super::group_facts;
 use crate::id::NodeId;
-use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
+use crate::limit::{COUNTED_GROUPS_MAX, LIST_PAGE_BYTES_MAX, NAMES_PER_CONTENT_MAX};
 use crate::location::{Domains, can_improve};
 use crate::meta::blob::group_index;
 use crate::meta::blob::uses::BlobUsers;
@@ -34,7 +34,27 @@ pub fn count_copies(
         return Err(Refusal::Malformed.into());
     }
     let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
-    let (places, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
+    // With very long names, the reply has room for fewer groups.
+    let mut groups_max = COUNTED_GROUPS_MAX;
+    loop {
+        let page = count_page(view, &scan, groups_max, without, live)?;
+        if groups_max == 1
+            || page.files.iter().map(|file| file.name.as_bytes().len()).sum::<usize>() <= LIST_PAGE_BYTES_MAX
+        {
+            return Ok(page);
+        }
+        groups_max /= 2;
+    }
+}
+
+fn count_page(
+    view: &dyn StateReader,
+    scan: &GroupScan,
+    groups_max: usize,
+    without: Option<NodeId>,
+    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+) -> Result<CountedCopies, MetadataError> {
+    let (places, next) = group_index::scan_groups(view, scan, groups_max)?;
     let mut groups = group_facts::group_facts(view, &places)?;
     groups
         .retain(|group| group.purpose == FileStatus::Visible || without.is_some() && group.purpose != FileStatus::Gone);

@@ -10,6 +10,7 @@ use crate::meta::record::{
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::Event;
+use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
 use crate::time::ClusterTime;
@@ -77,11 +78,11 @@ tables! {
 
     /// The names in each directory. That of a directory ends with a slash, so that a depth-first walk finds files in the
     /// bytewise order of their whole names: `a!`, then `a/b`, then `a0`.
-    0x10 ENTRIES: Table<(InodeId, String), EntryTarget> => Entry;
+    0x10 ENTRIES: Table<(InodeId, NameBytes), EntryTarget> => Entry;
     /// The files and directories.
     0x11 INODES: Table<InodeId, InodeRecord> => Inode;
     /// The second and further names of a file: its id, a directory, and the name in that directory.
-    0x12 LINKS: Table<(InodeId, InodeId, String), ()> => Link;
+    0x12 LINKS: Table<(InodeId, InodeId, NameBytes), ()> => Link;
     /// The ids that clients can give to new files, by the first id of each range.
     0x13 INODE_RESERVATIONS: Table<InodeId, InodeReservation> => InodeReservation;
     /// The extents of a version, by the commit that created it, in the order in which they were added.
@@ -93,7 +94,7 @@ tables! {
     /// Removed names and old versions, in the order in which they expire.
     0x17 TRASH: Table<TrashKey, TrashRecord> => Trash;
     /// The items of the trash that users can restore, by name and number, the latest first. The value is the time of the removal.
-    0x18 REMOVED: Table<(String, Reverse<u64>), ClusterTime> => Removed;
+    0x18 REMOVED: Table<(NameBytes, Reverse<u64>), ClusterTime> => Removed;
 
     /// The bytes of each upload.
     0x20 BLOBS: Table<BlobNumber, BlobRecord> => Blob;
@@ -102,7 +103,7 @@ tables! {
     /// The open uploads, by their random ids.
     0x22 UPLOADS: Table<UploadNonce, UploadRecord> => Upload;
     /// The blobs of the open uploads of each name, newest first.
-    0x23 OPEN_UPLOADS: Table<String, Vec<BlobNumber>> => OpenUploads;
+    0x23 OPEN_UPLOADS: Table<NameBytes, Vec<BlobNumber>> => OpenUploads;
     /// The blobs of the uploads that a recovery has closed.
     0x24 ABANDONED: Table<BlobNumber, FreedBlob> => Abandoned;
 

@@ -1,6 +1,7 @@
 //! The parts of keys. Encoded keys have the same order as their values.
 
 use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, UploadNonce};
+use crate::name::NameBytes;
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
 use std::cmp::Reverse;
@@ -50,16 +51,16 @@ impl Key for u128 {
     }
 }
 
-/// A NUL ends the text, so a stored text must not contain one.
-impl Key for String {
+/// A NUL ends the bytes, so a stored name must not contain one.
+impl Key for NameBytes {
     fn write(&self, key: &mut Vec<u8>) {
-        key.extend_from_slice(self.as_bytes());
+        key.extend_from_slice(self);
         key.push(0);
     }
 
-    fn read(key: &mut &[u8]) -> Option<String> {
+    fn read(key: &mut &[u8]) -> Option<NameBytes> {
         let text = key.split_off(..=key.iter().position(|byte| *byte == 0)?)?;
-        String::from_utf8(text[..text.len() - 1].to_vec()).ok()
+        Some(text[..text.len() - 1].into())
     }
 }
 

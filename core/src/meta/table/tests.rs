@@ -3,6 +3,7 @@
 use super::*;
 use crate::id::InodeId;
 use crate::meta::tests::Memory;
+use crate::name::NameBytes;
 use proptest::prelude::*;
 use serde::Deserialize;
 use std::cmp::Reverse;
@@ -32,11 +33,16 @@ fn filled() -> Memory {
     memory
 }
 
-type MixedKey = (String, u64, Reverse<InodeId>, (bool, u128));
+type MixedKey = (NameBytes, u64, Reverse<InodeId>, (bool, u128));
 
 fn mixed_keys() -> impl Strategy<Value = MixedKey> {
     let number = || (any::<u64>(), 0..64_u32).prop_map(|(number, shift)| number >> shift);
-    ("[a/é]{0,2}", number(), number().prop_map(|number| Reverse(InodeId(number))), any::<(bool, u128)>())
+    (
+        "[a/é]{0,2}".prop_map(NameBytes::from),
+        number(),
+        number().prop_map(|number| Reverse(InodeId(number))),
+        any::<(bool, u128)>(),
+    )
 }
 
 proptest! {

@@ -198,7 +198,7 @@ impl Machine {
     }
 
     pub fn purge(&mut self, prefix: &str) -> Purged {
-        self.once(Purge { prefix: prefix.to_owned(), whole_name: false }).unwrap()
+        self.once(Purge { prefix: prefix.into(), whole_name: false }).unwrap()
     }
 
     pub fn stat(&self, text: &str) -> Result<FileInfo, Refusal> {
@@ -252,19 +252,19 @@ impl Machine {
     }
 
     pub fn list(&self, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
-        let request = ListFiles { prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
+        let request = ListFiles { prefix: prefix.into(), after: after.map(Into::into), limit };
         list(&self.state, &request).unwrap()
     }
 
     pub fn names(&self) -> Vec<String> {
-        self.list("", None, 1000).entries.iter().map(ListEntry::text).collect()
+        self.list("", None, 1000).entries.iter().map(|entry| entry.text().to_string()).collect()
     }
 
     /// Returns what can be restored, read in pages of this length.
     pub fn deleted(&self, prefix: &str, limit: u32) -> Vec<DeletedFile> {
         let (mut files, mut after) = (Vec::new(), None);
         loop {
-            let request = ListDeleted { prefix: prefix.to_owned(), whole_name: false, after, limit };
+            let request = ListDeleted { prefix: prefix.into(), whole_name: false, after, limit };
             let page = list_deleted(&self.state, ClusterTime(self.now), &request).unwrap();
             assert!(page.files.len() <= limit as usize);
             files.extend(page.files);

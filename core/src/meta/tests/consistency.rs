@@ -3,26 +3,27 @@
 use super::super::inspect::*;
 use super::*;
 use crate::id::CommitNumber;
-use crate::limit::{NAME_BYTES_MAX, RESERVED_INODES};
+use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX, RESERVED_INODES};
+use crate::name::NameBytes;
 use std::cmp::Reverse;
 
 /// The rows of a state.
 #[derive(Default)]
 struct Tables {
     counters: Counters,
-    entries: BTreeMap<(InodeId, String), EntryTarget>,
+    entries: BTreeMap<(InodeId, NameBytes), EntryTarget>,
     inodes: BTreeMap<InodeId, InodeRecord>,
-    links: BTreeSet<(InodeId, InodeId, String)>,
+    links: BTreeSet<(InodeId, InodeId, NameBytes)>,
     reservations: BTreeMap<InodeId, InodeReservation>,
     extents: BTreeMap<(CommitNumber, u32), ExtentRecord>,
     old_versions: BTreeMap<(InodeId, CommitNumber), OldVersion>,
     old_revisions: BTreeSet<(InodeId, CommitNumber, Reverse<CommitNumber>)>,
     trash: BTreeMap<TrashKey, TrashRecord>,
-    removed: BTreeMap<(String, Reverse<u64>), ClusterTime>,
+    removed: BTreeMap<(NameBytes, Reverse<u64>), ClusterTime>,
     blobs: BTreeMap<BlobNumber, BlobRecord>,
     uses: Vec<(BlobNumber, VersionId)>,
     uploads: BTreeMap<UploadNonce, UploadRecord>,
-    open_uploads: BTreeMap<String, Vec<BlobNumber>>,
+    open_uploads: BTreeMap<NameBytes, Vec<BlobNumber>>,
     abandoned: BTreeMap<BlobNumber, FreedBlob>,
     freed: BTreeMap<BlobNumber, FreedBlob>,
     groups: Vec<(BlobNumber, GroupIndex)>,
@@ -96,7 +97,7 @@ impl Tables {
                     InodeBody::File(..) => (component, EntryTarget::File(*id)),
                     InodeBody::Directory(_) => {
                         assert!(*count == 1 && !self.entries.contains_key(&(directory, component.clone())));
-                        (format!("{component}/"), EntryTarget::Directory(*id))
+                        (NameBytes::concat(&[&component, b"/"]), EntryTarget::Directory(*id))
                     }
                 };
                 assert_eq!(known.insert((directory, key), target), None);
@@ -115,8 +116,10 @@ impl Tables {
             for ((_, component), target) in self.entries.iter().filter(|((directory, _), _)| directory == id) {
                 let inode = self.inodes.get_key_value(&target.inode()).unwrap();
                 let below = inode.1.directory().map_or(0, |inner| usize::from(inner.longest));
-                let length = if below > 0 { component.len() + below } else { component.trim_end_matches('/').len() };
+                let length = if below > 0 { component.len() + below } else { component.without_slash().len() };
                 assert!(length <= state.longest.into() && usize::from(state.longest) <= NAME_BYTES_MAX);
+                let depth = inode.1.directory().map_or(0, |inner| inner.deepest);
+                assert!(depth < state.deepest && usize::from(state.deepest) <= DEPTH_MAX);
                 next.extend(inode.1.directory().map(|_| inode));
                 counted = (counted.0 + 1, counted.1 + u64::from(inode.1.directory().is_some()));
                 reached += 1;
@@ -220,8 +223,8 @@ impl Tables {
         assert_eq!(stages, [self.uploads.len(), self.abandoned.len(), self.freed.len()]);
         assert_eq!(groups, self.groups);
         assert!(self.indexed.iter().all(|group| groups.contains(group)));
-        let mut named = BTreeMap::<String, Vec<BlobNumber>>::new();
-        self.uploads.values().for_each(|upload| named.entry(upload.name.to_string()).or_default().push(upload.blob));
+        let mut named = BTreeMap::<NameBytes, Vec<BlobNumber>>::new();
+        self.uploads.values().for_each(|upload| named.entry((&upload.name).into()).or_default().push(upload.blob));
         named.values_mut().for_each(|blobs| blobs.sort_by_key(|blob| Reverse(*blob)));
         assert_eq!(named, self.open_uploads);
     }

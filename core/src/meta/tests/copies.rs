@@ -1,6 +1,8 @@
 //! Which copies count.
 
 use super::*;
+use crate::limit::{COUNTED_GROUPS_MAX, MESSAGE_BYTES_MAX};
+use crate::wire::metadata::CountCopies;
 
 fn all(machine: &Machine, limit: usize) -> Vec<KnownChunk> {
     let (mut all, mut after) = (Vec::new(), None);
@@ -43,4 +45,23 @@ fn every_chunk_is_listed_with_the_copies_that_count() {
         [ids(&[1]), ids(&[1]), ids(&[3]), ids(&[3, 1])],
         "another store has none of the old one's copies"
     );
+}
+
+#[test]
+fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
+    let mut machine = Machine::with_nodes(3);
+    let directory = vec!["x".repeat(255); 127].join("/");
+    for number in 0..COUNTED_GROUPS_MAX {
+        machine.upload(&format!("{directory}/{number}"), 1);
+    }
+    let mut request = CountCopies { without: None, after: None };
+    let mut named = 0;
+    loop {
+        let page = count_copies(&machine.state, request, &std::collections::BTreeMap::new()).unwrap();
+        assert!(crate::wire::encode(&page).len() < MESSAGE_BYTES_MAX);
+        named += page.files.len();
+        let Some(next) = page.next else { break };
+        request = CountCopies { without: None, after: Some(next) };
+    }
+    assert_eq!(named, COUNTED_GROUPS_MAX);
 }

@@ -116,7 +116,7 @@ proptest! {
         let value = machine.state.pairs.get_mut(&key).unwrap();
         let place = place.index(value.len());
         value[place] = byte;
-        let _ = list(&machine.state, &ListFiles { prefix: String::new(), after: None, limit: 10 });
+        let _ = list(&machine.state, &ListFiles { prefix: "".into(), after: None, limit: 10 });
         for info in &files {
             let (inode, revision) = (info.inode, info.revision());
             let _ = (stat(&machine.state, &FileTarget::Inode(inode)), stat(&machine.state, &FileTarget::Revision(revision)));
@@ -125,7 +125,7 @@ proptest! {
                 let _ = locate(&machine.state, &LocateGroups { inode, blob, first: GroupIndex(0), limit: 9 });
             }
         }
-        let request = ListDeleted { prefix: String::new(), whole_name: false, after: None, limit: 10 };
+        let request = ListDeleted { prefix: "".into(), whole_name: false, after: None, limit: 10 };
         let _ = list_deleted(&machine.state, ClusterTime(machine.now), &request);
         for range in [ScanRange::All, ScanRange::OnReplacedStores, ScanRange::OnNode(NodeId(1))] {
             let scan = GroupScan { range, after: None, number: 0 };
@@ -195,12 +195,12 @@ fn directories_that_contain_each_other_are_an_error() {
     let mut machine = full_machine();
     let [outer, inner, file] = ["d", "d/e", "d/e/f"].map(|text| machine.inode(text));
     let record = INODES.referred(&machine.state, outer).unwrap();
-    let place = InodePlace::Linked { first: Link { directory: inner, component: "d".to_owned() }, count: 1 };
+    let place = InodePlace::Linked { first: Link { directory: inner, component: "d".into() }, count: 1 };
     machine.tamper(|state| {
-        ENTRIES.put(state, (outer, "e/".to_owned()), &EntryTarget::Directory(outer));
+        ENTRIES.put(state, (outer, "e/".into()), &EntryTarget::Directory(outer));
         INODES.put(state, outer, &InodeRecord { place, ..record });
     });
-    let request = ListFiles { prefix: String::new(), after: None, limit: 10 };
+    let request = ListFiles { prefix: "".into(), after: None, limit: 10 };
     assert!(list(&machine.state, &request).is_err());
     assert!(matches!(stat(&machine.state, &FileTarget::Inode(file)), Err(MetadataError::State(_))));
     assert!(matches!(show_replication(&machine.state, &by_name("d")), Err(MetadataError::State(_))));

@@ -75,7 +75,7 @@ fn the_pages_of_a_listing_have_all_directories() {
             let (mut all, mut after) = (Vec::new(), None::<String>);
             loop {
                 let page = machine.list(prefix, after.as_deref(), limit);
-                all.extend(page.entries.iter().map(ListEntry::text));
+                all.extend(page.entries.iter().map(|entry| entry.text().to_string()));
                 after = all.last().cloned();
                 if !page.more {
                     break;

@@ -30,7 +30,7 @@ fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
     machine.rename(1, "a", "d/b").unwrap();
     let other = machine.upload("a", 1);
     let moved = machine.send(write(&file, 90..110)).unwrap();
-    assert_eq!((moved.name.as_str(), machine.stat("d/b")), ("d/b", Ok(moved.clone())));
+    assert_eq!((moved.name.to_string().as_str(), machine.stat("d/b")), ("d/b", Ok(moved.clone())));
     machine.remove("d/b");
     let removed = machine.send(write(&moved, 100..120)).unwrap();
     assert_eq!((removed.links, removed.size, machine.by_id(file.inode)), (0, 120, Ok(removed.clone())));

@@ -18,12 +18,12 @@ fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Ve
 }
 
 fn level(machine: &Machine, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
-    let request = ListLevel { start: InodeId::ROOT, prefix: prefix.to_owned(), after: after.map(str::to_owned), limit };
+    let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: after.map(Into::into), limit };
     list_level(&machine.state, &request).unwrap()
 }
 
 fn texts(page: &EntryPage) -> Vec<String> {
-    page.entries.iter().map(ListEntry::text).collect()
+    page.entries.iter().map(|entry| entry.text().to_string()).collect()
 }
 
 proptest! {
@@ -50,7 +50,7 @@ proptest! {
         prop_assert_eq!(page.more, expected.len() > count);
         for entry in page.entries {
             if let ListEntry::File(info) = entry {
-                prop_assert_eq!(machine.stat(info.name.as_str()), Ok(info));
+                prop_assert_eq!(machine.stat(&info.name.to_string()), Ok(info));
             }
         }
     }
@@ -103,7 +103,7 @@ fn uploads(
     limit: u32,
 ) -> (Vec<(String, u64)>, bool) {
     let after = after.map(|(text, blob)| (name(text), blob));
-    let page = list_uploads(&machine.state, &ListUploads { prefix: prefix.to_owned(), after, limit }).unwrap();
+    let page = list_uploads(&machine.state, &ListUploads { prefix: prefix.into(), after, limit }).unwrap();
     (page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(), page.more)
 }
 
@@ -124,7 +124,7 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1), (all[3..4].to_vec(), true));
     assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1), (all[4..].to_vec(), false));
     assert_eq!(uploads(&machine, "x", None, 10), (vec![], false));
-    let page = ListUploads { prefix: String::new(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
+    let page = ListUploads { prefix: "".into(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
     let expected = OpenUpload {
         blob,
         name: name("b/c"),

@@ -9,7 +9,7 @@ use crate::limit::LINKS_MAX;
 fn all_names_of_a_file_have_the_same_inode_and_bytes() {
     let (mut machine, file) = with_file();
     let Ok(ListEntry::File(linked)) = machine.link(file.inode, "d/b") else { panic!("a file") };
-    assert_eq!((linked.name.as_str(), linked.revision(), linked.links), ("d/b", file.revision(), 2));
+    assert_eq!((linked.name.to_string().as_str(), linked.revision(), linked.links), ("d/b", file.revision(), 2));
     machine.link(file.inode, "d/c").unwrap();
     let grown = machine.send(append("d/c", 5)).unwrap();
     for text in ["a", "d/b", "d/c"] {

@@ -19,7 +19,7 @@ fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Ve
 }
 
 fn texts(page: &EntryPage) -> Vec<String> {
-    page.entries.iter().map(ListEntry::text).collect()
+    page.entries.iter().map(|entry| entry.text().to_string()).collect()
 }
 
 proptest! {

@@ -74,7 +74,7 @@ impl Run {
         let listed = machine
             .deleted("", 3)
             .into_iter()
-            .map(|item| (item.entry.text(), item.entry.inode(), item.reason, item.left_ms));
+            .map(|item| (item.entry.text().to_string(), item.entry.inode(), item.reason, item.left_ms));
         prop_assert_eq!(listed.collect::<Vec<_>>(), model.restorable());
         let open = model.uploads.values().filter(|upload| upload.is_open).count() as u64;
         let (files, bytes) = model.totals();

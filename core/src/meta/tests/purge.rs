@@ -49,11 +49,11 @@ fn a_purge_selects_by_prefix_or_by_whole_name() {
     }
     machine.remove_directory(2, "d", false).unwrap();
     let live = machine.upload("a", 1);
-    assert_eq!(machine.once(Purge { prefix: "a".to_owned(), whole_name: true }).unwrap().files, 2);
+    assert_eq!(machine.once(Purge { prefix: "a".into(), whole_name: true }).unwrap().files, 2);
     assert_eq!(machine.purge("d/").files, 1, "directories do not count");
     assert_eq!(machine.trash(), ["ab deleted", "d0 deleted"]);
     assert_eq!(machine.purge("").files, 2);
-    let too_long = Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2), whole_name: false };
+    let too_long = Purge { prefix: "a".repeat(NAME_BYTES_MAX + 2).into(), whole_name: false };
     assert_eq!(machine.once(too_long), Err(Refusal::Malformed));
     machine.wait(PURGE_DELAY_MS);
     machine.reclaim_all();

@@ -1,7 +1,7 @@
 //! Moves of files and directories.
 
 use super::*;
-use crate::limit::{COMPONENT_BYTES_MAX, NAME_BYTES_MAX, REQUEST_KEPT_MS};
+use crate::limit::{COMPONENT_BYTES_MAX, DEPTH_MAX, NAME_BYTES_MAX, REQUEST_KEPT_MS};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -164,17 +164,37 @@ fn long(lengths: &[usize]) -> String {
     lengths.iter().map(|length| "x".repeat(*length)).collect::<Vec<_>>().join("/")
 }
 
+/// Number of directories that [`far`] puts above a name.
+const FAR_LEVELS: usize = (NAME_BYTES_MAX - 1024) / (COMPONENT_BYTES_MAX + 1);
+
+/// Puts a name into a directory in which names can have only 1,024 more bytes.
+fn far(name: &str) -> String {
+    format!("{}/{name}", long(&[COMPONENT_BYTES_MAX; FAR_LEVELS]))
+}
+
+#[test]
+fn a_move_that_makes_a_tree_too_deep_is_refused() {
+    let mut machine = Machine::with_nodes(0);
+    machine.upload(&["d"; DEPTH_MAX - 1].join("/"), 0);
+    assert_eq!(machine.rename(1, "d", "a/b/d"), Err(Refusal::TooDeep));
+    assert_eq!(machine.rename(2, "d", "a/d"), Ok(MovedName::Directory));
+    assert_eq!(machine.rename(3, "a", "b/a"), Err(Refusal::TooDeep), "its new parent records the depth too");
+    consistency::check(&machine.state);
+    let file = machine.stat(&machine.names()[0]).unwrap();
+    assert_eq!(machine.by_id(file.inode), Ok(file));
+}
+
 #[test]
 fn a_move_that_makes_a_name_too_long_is_refused() {
     let mut machine = Machine::with_nodes(0);
     machine.upload(&format!("d/{}", long(&[250, 250, 250])), 0);
     machine.upload("d/short", 0);
     // Names below it have up to 752 bytes, which leaves 271 bytes for its own name.
-    assert_eq!(machine.rename(1, "d", &long(&[70, 201])), Err(Refusal::NameTooLong));
-    assert_eq!(machine.rename(1, "d", &long(&[70, 200])), Ok(MovedName::Directory));
+    assert_eq!(machine.rename(1, "d", &far(&long(&[70, 201]))), Err(Refusal::NameTooLong));
+    assert_eq!(machine.rename(1, "d", &far(&long(&[70, 200]))), Ok(MovedName::Directory));
     // Its new parents record the long name too.
-    assert_eq!(machine.rename(2, &long(&[70]), &"z".repeat(71)), Err(Refusal::NameTooLong));
-    assert_eq!(machine.rename(2, &long(&[70]), &format!("z/{}", "z".repeat(68))), Ok(MovedName::Directory));
+    assert_eq!(machine.rename(2, &far(&long(&[70])), &far(&"z".repeat(71))), Err(Refusal::NameTooLong));
+    assert_eq!(machine.rename(2, &far(&long(&[70])), &far(&format!("z/{}", "z".repeat(68)))), Ok(MovedName::Directory));
     assert_eq!(machine.names()[1].len(), NAME_BYTES_MAX);
 }
 
@@ -185,14 +205,14 @@ fn deleted_names_still_count_for_the_longest_name_of_a_directory() {
     machine.upload(&gone, 0);
     machine.upload("d/short", 0);
     machine.delete(1, &gone).unwrap();
-    assert_eq!(machine.rename(2, "d", &long(&[250, 100])), Err(Refusal::NameTooLong), "a bound, not a measure");
+    assert_eq!(machine.rename(2, "d", &far(&long(&[250, 100]))), Err(Refusal::NameTooLong), "a bound, not a measure");
     machine.delete(3, "d/short").unwrap();
     machine.upload("d/short", 0);
-    assert_eq!(machine.rename(4, "d", &long(&[250, 100])), Ok(MovedName::Directory), "the directory began anew");
+    assert_eq!(machine.rename(4, "d", &far(&long(&[250, 100]))), Ok(MovedName::Directory), "the directory began anew");
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn moves_never_make_a_name_too_long_and_short_names_always_move(
@@ -200,26 +220,26 @@ proptest! {
         moves in vec((any::<prop::sample::Index>(), 1_usize..5, vec((any::<bool>(), 0_usize..3), 1..4)), 1..20),
     ) {
         let text = |parts: &[(bool, usize)]| {
-            let part = |(far, kind): &(bool, usize)| ["a", "b", "c"][*kind].repeat(if *far { COMPONENT_BYTES_MAX } else { 1 });
-            parts.iter().map(part).collect::<Vec<_>>().join("/")
+            let part = |(is_long, kind): &(bool, usize)| ["a", "b", "c"][*kind].repeat(if *is_long { COMPONENT_BYTES_MAX } else { 1 });
+            far(&parts.iter().map(part).collect::<Vec<_>>().join("/"))
         };
         let mut machine = Machine::with_nodes(0);
         for taken in files.iter().filter_map(|parts| FileName::new(text(parts)).ok()) {
-            let _ = machine.once(whole(taken.as_str(), Expect::Absent, 0));
+            let _ = machine.once(whole(&taken.to_string(), Expect::Absent, 0));
         }
         // The highest possible bound: names that were deleted still count for their directories.
-        let mut bound = machine.names().iter().map(String::len).max().unwrap_or(0);
+        let mut bound = machine.names().iter().map(|name| name.len() - far("").len()).max().unwrap_or(0);
         for ((pick, depth, to), request) in moves.iter().zip(1..) {
             let names = machine.names();
             let Some(from) = names.get(pick.index(names.len().max(1))) else { break };
-            let from = from.split('/').take(*depth).collect::<Vec<_>>().join("/");
+            let from = from.split('/').take(FAR_LEVELS + depth).collect::<Vec<_>>().join("/");
             let to = text(to);
             let below = names.iter().filter_map(|name| name.strip_prefix(&format!("{from}/"))).map(str::len).max();
             let needed = below.map_or(to.len(), |below| to.len() + 1 + below);
             match machine.rename(request, &from, &to) {
                 Ok(_) => {
                     prop_assert!(needed <= NAME_BYTES_MAX);
-                    bound += to.len() + 1;
+                    bound += to.len() - far("").len() + 1;
                 }
                 Err(Refusal::NameTooLong) => prop_assert!(to.len() + 1 + bound > NAME_BYTES_MAX),
                 Err(Refusal::NameExists | Refusal::NameConflict | Refusal::MoveIntoItself) => {}

@@ -141,7 +141,7 @@ fn an_upload_that_is_no_longer_listed_can_be_committed() {
     for nonce in 0..OPEN_UPLOADS_PER_NAME_MAX as u128 {
         machine.open_over(100 + nonce, "a");
     }
-    let request = ListUploads { prefix: String::new(), after: None, limit: 1000 };
+    let request = ListUploads { prefix: "".into(), after: None, limit: 1000 };
     let listed = |machine: &Machine| list_uploads(&machine.state, &request).unwrap().uploads;
     assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
     assert!(listed(&machine).iter().all(|upload| upload.blob != oldest));

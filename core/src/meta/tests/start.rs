@@ -1,15 +1,15 @@
 //! Paths that start in a directory, as those of a mount do.
 
 use super::*;
-use crate::limit::NAME_BYTES_MAX;
+use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 
 fn inside(start: InodeId, text: &str) -> FilePath {
     FilePath::in_directory(start, name(text))
 }
 
 fn level(machine: &Machine, start: InodeId) -> Result<Vec<String>, Refusal> {
-    let page = query(list_level(&machine.state, &ListLevel { start, prefix: String::new(), after: None, limit: 9 }))?;
-    Ok(page.entries.iter().map(ListEntry::text).collect())
+    let page = query(list_level(&machine.state, &ListLevel { start, prefix: "".into(), after: None, limit: 9 }))?;
+    Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_path_follows_its_directory_when_that_is_moved() {
     machine
         .create(CreateBlob { target: UploadTarget::Create(inside(start, "b")), ..create_request(1, "b") }, &[1, 2])
         .unwrap();
-    let uploads = list_uploads(&machine.state, &ListUploads { prefix: String::new(), after: None, limit: 9 });
+    let uploads = list_uploads(&machine.state, &ListUploads { prefix: "".into(), after: None, limit: 9 });
     assert_eq!(uploads.unwrap().uploads[0].name, name("trash/b"));
 }
 
@@ -100,9 +100,19 @@ fn a_directory_cannot_move_below_itself_from_another_start() {
 #[test]
 fn the_length_of_a_name_counts_from_the_root() {
     let mut machine = Machine::checked();
-    let deep = vec!["x".repeat(250); 4].join("/");
+    let deep = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
     let start = machine.make_directory(1, &deep).unwrap().inode;
     let mut create = |bytes| machine.once(whole_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop);
     let left = NAME_BYTES_MAX - deep.len() - 1;
     assert_eq!([create(left + 1), create(left)], [Err(Refusal::NameTooLong), Ok(())]);
+}
+
+#[test]
+fn the_depth_of_a_name_counts_from_the_root() {
+    let mut machine = Machine::with_nodes(0);
+    let mut create_below = |request, levels| {
+        let start = machine.make_directory(request, &vec!["d"; levels].join("/")).unwrap().inode;
+        machine.once(whole_at(inside(start, "f"), Expect::Absent, 0)).map(drop)
+    };
+    assert_eq!([create_below(1, DEPTH_MAX - 1), create_below(2, DEPTH_MAX)], [Ok(()), Err(Refusal::TooDeep)]);
 }

@@ -22,7 +22,7 @@ fn a_file_is_visible_only_once_it_is_committed() {
     assert_eq!(machine.names(), [""; 0]);
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3]), chunk(1, 10, 0, &[2, 3])])];
     let info = machine.commit(finished(blob, 7, u64::from(CHUNK) + 10, reports)).unwrap();
-    assert_eq!((info.name.as_str(), info.size, info.replication), ("a/b", u64::from(CHUNK) + 10, 3));
+    assert_eq!((info.name.to_string().as_str(), info.size, info.replication), ("a/b", u64::from(CHUNK) + 10, 3));
     assert_eq!(machine.stat("a/b"), Ok(info.clone()));
     assert_eq!(machine.by_id(info.inode), Ok(info.clone()));
     assert_eq!(machine.names(), ["a/b"]);

@@ -10,6 +10,7 @@ use crate::meta::record::{
 use crate::meta::state::{INODES, OLD_VERSIONS, REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::model::{ListEntry, Purge, Purged};
+use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{DeletedFile, DeletedPage, ListDeleted};
@@ -22,22 +23,22 @@ pub fn can_link(record: &InodeRecord, grace: &RemovalGrace) -> bool {
 
 /// The items of the trash whose names have a prefix, in the order of their names.
 struct RemovedNames<'p> {
-    rows: RowScan<(String, Reverse<u64>), ClusterTime>,
-    prefix: &'p str,
+    rows: RowScan<(NameBytes, Reverse<u64>), ClusterTime>,
+    prefix: &'p [u8],
     whole_name: bool,
 }
 
 impl<'p> RemovedNames<'p> {
-    fn new(prefix: &'p str, whole_name: bool, after: Option<&[u8]>) -> RemovedNames<'p> {
+    fn new(prefix: &'p [u8], whole_name: bool, after: Option<&[u8]>) -> RemovedNames<'p> {
         RemovedNames {
-            rows: REMOVED.range((prefix.to_owned(), Reverse(u64::MAX))..).after(after).scan(),
+            rows: REMOVED.range((prefix.into(), Reverse(u64::MAX))..).after(after).scan(),
             prefix,
             whole_name,
         }
     }
 
-    fn next(&mut self, view: &dyn StateReader) -> Result<Option<(String, TrashKey)>, StateError> {
-        let fits = |name: &str| if self.whole_name { name == self.prefix } else { name.starts_with(self.prefix) };
+    fn next(&mut self, view: &dyn StateReader) -> Result<Option<(NameBytes, TrashKey)>, StateError> {
+        let fits = |name: &[u8]| if self.whole_name { name == self.prefix } else { name.starts_with(self.prefix) };
         let row = self.rows.next(view)?.filter(|((name, _), _)| fits(name));
         Ok(row.map(|((name, Reverse(number)), at)| (name, TrashKey { retention: Retention::Grace, at, number })))
     }

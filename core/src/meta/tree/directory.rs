@@ -15,7 +15,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
     let (id, record) = match path::look(&tx.state, path)? {
         NameLookup::Free(_) => {
             let id = tx.draw_inode();
-            let first = entries::add(tx, path, EntryTarget::Directory(id), 0)?;
+            let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
             (id, inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {

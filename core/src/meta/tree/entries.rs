@@ -1,11 +1,11 @@
 //! Adds and removes the entries of directories. Each change sets the times of the directory.
 //!
-//! Names are stored component by component, so moving a directory changes nothing below it. Each directory has an upper bound for
-//! the length of the names below it, which shows whether a move could make one too long.
+//! Names are stored component by component, so moving a directory changes nothing below it. Each directory has upper bounds for
+//! the length and the depth of the names below it, which show whether a move could make one too long or too deep.
 
 use super::path;
 use crate::id::InodeId;
-use crate::limit::NAME_BYTES_MAX;
+use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::inodes;
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES, Transaction};
@@ -13,13 +13,13 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::model::{FilePath, Parents};
 use crate::refusal::Refusal;
 
-/// Adds an entry, and returns where it is. The caller has checked that the name is free, and writes the inode. `longest` is the
-/// length of the longest path below the new entry, in bytes.
+/// Adds an entry, and returns where it is. The caller has checked that the name is free, and writes the inode. `moved` is the
+/// state of a directory that comes with its entries.
 pub fn add(
     tx: &mut Transaction<'_>,
     path: &FilePath,
     target: EntryTarget,
-    longest: u16,
+    moved: Option<DirectoryState>,
 ) -> Result<Link, MetadataError> {
     let (mut components, mut directory) = (path.name.components(), path.start);
     components.next_back();
@@ -28,16 +28,16 @@ pub fn add(
             Some(inner) => inner,
             None if path.parents == Parents::Existing => return Err(Refusal::DirectoryGone.into()),
             None => {
-                let (inner, first) = (tx.draw_inode(), Link { directory, component: component.to_owned() });
-                insert(tx, &first, EntryTarget::Directory(inner), 0, path.parents)?;
+                let (inner, first) = (tx.draw_inode(), Link { directory, component: component.into() });
+                insert(tx, &first, EntryTarget::Directory(inner), None, path.parents)?;
                 let (place, now) = (InodePlace::Linked { first, count: 1 }, tx.request.time);
                 inodes::put(tx, inner, &inodes::new_directory(place, now.into(), now, false))?;
                 inner
             }
         };
     }
-    let link = Link { directory, component: path.name.base().to_owned() };
-    insert(tx, &link, target, longest, path.parents)?;
+    let link = Link { directory, component: path.name.base().into() };
+    insert(tx, &link, target, moved, path.parents)?;
     Ok(link)
 }
 
@@ -45,26 +45,26 @@ fn insert(
     tx: &mut Transaction<'_>,
     link: &Link,
     target: EntryTarget,
-    longest: u16,
+    moved: Option<DirectoryState>,
     parents: Parents,
 ) -> Result<(), MetadataError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     tx.put(ENTRIES, path::entry_key(link.directory, &link.component, is_directory), &target);
     count(tx, link.directory, (1, is_directory.into()), parents)?;
+    let DirectoryState { longest, mut deepest, .. } = moved.unwrap_or_default();
     let (mut next, mut below) = (Some(link.clone()), usize::from(longest));
     while let Some(Link { directory, component }) = next {
         below += component.len() + usize::from(below > 0);
         let longest = u16::try_from(below).ok().filter(|_| below <= NAME_BYTES_MAX).ok_or(Refusal::NameTooLong)?;
+        deepest = deepest.checked_add(1).filter(|depth| usize::from(*depth) <= DEPTH_MAX).ok_or(Refusal::TooDeep)?;
         let (record, state) = inodes::referred_directory(&tx.state, directory)?;
-        if state.longest >= longest {
+        if state.longest >= longest && state.deepest >= deepest {
             break;
         }
         next = record.first_link().cloned();
-        inodes::put(
-            tx,
-            directory,
-            &InodeRecord { body: InodeBody::Directory(DirectoryState { longest, ..state }), ..record },
-        )?;
+        let state =
+            DirectoryState { longest: longest.max(state.longest), deepest: deepest.max(state.deepest), ..state };
+        inodes::put(tx, directory, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::{listing, path};
 use crate::limit::NAME_BYTES_MAX;
 use crate::meta::table::{MetadataError, PageBudget, StateReader};
+use crate::name::NameBytes;
 use crate::wire::metadata::{EntryPage, ListLevel};
 use std::ops::Bound;
 
@@ -17,7 +18,8 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
     if request.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
-    let (path, beginning) = request.prefix.split_at(request.prefix.rfind('/').map_or(0, |slash| slash + 1));
+    let (path, beginning) =
+        request.prefix.split_at(request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1));
     let Some(directory) = path::directory_at(view, request.start, path)? else { return Ok(page) };
     let Some(start) = start(path, request) else { return Ok(page) };
     let mut room = PageBudget::new(request.limit);
@@ -26,7 +28,7 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
         if !component.starts_with(beginning) {
             break;
         }
-        let entry = listing::entry_at(view, &format!("{path}{component}"), target.inode())?;
+        let entry = listing::entry_at(view, &NameBytes::concat(&[path, &component]), target.inode())?;
         if !room.take(entry.bytes()) {
             page.more = true;
             break;
@@ -38,9 +40,9 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
 
 /// Returns the name at which the page starts, or `None` if `request.after` comes after all names in this
 /// directory.
-fn start(path: &str, request: &ListLevel) -> Option<Bound<String>> {
+fn start(path: &[u8], request: &ListLevel) -> Option<Bound<NameBytes>> {
     match request.after.as_ref().filter(|after| **after >= request.prefix) {
-        Some(after) => Some(Bound::Excluded(after.strip_prefix(path)?.to_owned())),
-        None => Some(Bound::Included(request.prefix[path.len()..].to_owned())),
+        Some(after) => Some(Bound::Excluded(after.strip_prefix(path)?.into())),
+        None => Some(Bound::Included(request.prefix[path.len()..].into())),
     }
 }

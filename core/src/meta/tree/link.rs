@@ -9,6 +9,7 @@ use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Li
 use crate::meta::state::{LINKS, REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{ListEntry, MakeLink, Parents, RemovalReason};
+use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use std::cmp::Reverse;
 
@@ -40,7 +41,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         NameLookup::Found(..) => return Err(Refusal::NameExists.into()),
         NameLookup::BelowFile => return Err(Refusal::NameConflict.into()),
     }
-    let link = entries::add(tx, path, target, 0)?;
+    let link = entries::add(tx, path, target, None)?;
     // Other removed names of the file stay in the trash, so that they can be restored too.
     let restored = match record.place {
         InodePlace::Trash(key) if directory.is_some() => Some(key),
@@ -57,7 +58,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         _ => InodePlace::Linked { first: link, count: 1 },
     };
     if let Some(state) = directory {
-        record.body = InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, ..state });
+        record.body = InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
     }
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
@@ -66,7 +67,7 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
 
 /// Returns the item of the trash that says that a file had this name.
 fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
-    let name = description::whole_name(&tx.state, link)?.to_string();
+    let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
     let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
     for ((_, Reverse(number)), at) in removals.rows(&tx.state, REMOVALS_SEARCHED)? {
         let key = TrashKey { retention: Retention::Grace, at, number };

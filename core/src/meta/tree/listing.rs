@@ -11,7 +11,7 @@ use crate::meta::record::EntryTarget;
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{PageBudget, RowScan, StateError, StateReader};
 use crate::model::{DirectoryInfo, ListEntry};
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::wire::metadata::{EntryPage, ListFiles};
 use std::ops::Bound;
 
@@ -25,10 +25,10 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
     }
     let mut room = PageBudget::new(request.limit);
     let mut walk = TreeWalk::start(view, request)?;
-    let mut first = match prefix.strip_suffix('/').filter(|_| request.after.is_none()) {
-        Some(path) => {
-            path::directory_at(view, InodeId::ROOT, prefix)?.map(|root| entry_at(view, path, root)).transpose()?
-        }
+    let mut first = match prefix.strip_suffix(b"/").filter(|_| request.after.is_none()) {
+        Some(path) => path::directory_at(view, InodeId::ROOT, prefix)?
+            .map(|root| entry_at(view, &path.into(), root))
+            .transpose()?,
         None => None,
     }
     .filter(is_listed);
@@ -47,8 +47,8 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
 }
 
 /// Returns the metadata of an inode that has this name. That of a directory may end with a slash.
-pub fn entry_at(view: &dyn StateReader, name: &str, id: InodeId) -> Result<ListEntry, StateError> {
-    let name = FileName::new(name.trim_end_matches('/')).map_err(|_| INODES.damaged(id))?;
+pub fn entry_at(view: &dyn StateReader, name: &NameBytes, id: InodeId) -> Result<ListEntry, StateError> {
+    let name = FileName::new(name.without_slash()).map_err(|_| INODES.damaged(id))?;
     Ok(description::entry(id, name, inodes::referred(view, id)?))
 }
 
@@ -59,41 +59,41 @@ fn is_listed(entry: &ListEntry) -> bool {
 /// The position of a file listing in its depth-first walk of the directory tree.
 struct TreeWalk<'v, 'p> {
     view: &'v dyn StateReader,
-    prefix: &'p str,
+    prefix: &'p [u8],
     /// The directories from the root to the current one.
     frames: Vec<OpenDirectory>,
     /// The path of the current directory, with a slash at the end; empty for the root.
-    path: String,
+    path: Vec<u8>,
 }
 
 /// A directory that the walk has entered and not left yet.
 struct OpenDirectory {
-    entries: RowScan<(InodeId, String), EntryTarget>,
+    entries: RowScan<(InodeId, NameBytes), EntryTarget>,
     path_bytes: usize,
 }
 
 impl<'v, 'p> TreeWalk<'v, 'p> {
     /// Starts a walk just before the first file of the requested page.
     fn start(view: &'v dyn StateReader, request: &'p ListFiles) -> Result<TreeWalk<'v, 'p>, StateError> {
-        let mut walk = TreeWalk { view, prefix: &request.prefix, frames: Vec::new(), path: String::new() };
-        let after = request.after.as_deref().filter(|after| *after >= request.prefix.as_str());
+        let mut walk = TreeWalk { view, prefix: &request.prefix, frames: Vec::new(), path: Vec::new() };
+        let after = request.after.as_deref().filter(|after| *after >= &request.prefix[..]);
         let mut rest = after.unwrap_or(&request.prefix);
         let mut directory = InodeId::ROOT;
         // Enters the directories in the path of the first name, as far as they exist. The walk later continues in each
         // of them after the entered subdirectory.
-        while let Some((component, below)) = rest.split_once('/') {
-            let Some(inner) = path::directory_in(view, directory, component)? else { break };
-            walk.enter(directory, Bound::Excluded(format!("{component}/")));
-            walk.path.push_str(component);
-            walk.path.push('/');
+        while let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
+            let (component, below) = rest.split_at(slash + 1);
+            let Some(inner) = path::directory_in(view, directory, &component[..slash])? else { break };
+            walk.enter(directory, Bound::Excluded(component.into()));
+            walk.path.extend_from_slice(component);
             (directory, rest) = (inner, below);
         }
-        let place = rest.to_owned();
+        let place = rest.into();
         walk.enter(directory, if after.is_some() { Bound::Excluded(place) } else { Bound::Included(place) });
         Ok(walk)
     }
 
-    fn enter(&mut self, directory: InodeId, rest: Bound<String>) {
+    fn enter(&mut self, directory: InodeId, rest: Bound<NameBytes>) {
         let entries = path::entries_from(directory, rest);
         self.frames.push(OpenDirectory { entries, path_bytes: self.path.len() });
     }
@@ -108,21 +108,21 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
                 self.frames.pop();
                 continue;
             };
-            self.path.push_str(&component);
+            self.path.extend_from_slice(&component);
             if self.path.len() > NAME_BYTES_MAX + 1 {
                 // Two directories contain each other. Without this check the walk would not end.
                 return Err(ENTRIES.damaged((parent, component)).into());
             }
             let inner = match target {
-                EntryTarget::File(file) => return entry_at(self.view, &self.path, file).map(Some),
+                EntryTarget::File(file) => return entry_at(self.view, &self.path.clone().into(), file).map(Some),
                 EntryTarget::Directory(inner) => inner,
             };
             if !self.path.starts_with(self.prefix) {
                 return Ok(None);
             }
             frame.entries.drop_batch();
-            self.enter(inner, Bound::Included(String::new()));
-            let found = entry_at(self.view, &self.path, inner)?;
+            self.enter(inner, Bound::Included(NameBytes::default()));
+            let found = entry_at(self.view, &self.path.clone().into(), inner)?;
             if is_listed(&found) {
                 return Ok(Some(found));
             }

@@ -1,13 +1,13 @@
 //! Follows paths through the tree of directories.
 
 use crate::id::InodeId;
-use crate::limit::NAME_BYTES_MAX;
+use crate::limit::DEPTH_MAX;
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeRecord, Link};
 use crate::meta::state::{ENTRIES, INODES};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::model::{FilePath, FileTarget};
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use std::ops::Bound;
@@ -24,15 +24,15 @@ pub enum NameLookup {
 }
 
 /// Returns the key of an entry.
-pub fn entry_key(directory: InodeId, component: &str, is_directory: bool) -> (InodeId, String) {
-    (directory, if is_directory { format!("{component}/") } else { component.to_owned() })
+pub fn entry_key(directory: InodeId, component: &[u8], is_directory: bool) -> (InodeId, NameBytes) {
+    (directory, if is_directory { NameBytes::concat(&[component, b"/"]) } else { component.into() })
 }
 
 /// Returns the directory, or else the file, with this name in the directory `parent`, if there is one.
 fn child(
     view: &dyn StateReader,
     parent: InodeId,
-    component: &str,
+    component: &[u8],
     is_directory: bool,
 ) -> Result<Option<EntryTarget>, StateError> {
     match ENTRIES.get(view, entry_key(parent, component, is_directory))? {
@@ -44,14 +44,15 @@ fn child(
 }
 
 /// Returns the directory with this name in the directory `parent`, if there is one.
-pub fn directory_in(view: &dyn StateReader, parent: InodeId, component: &str) -> Result<Option<InodeId>, StateError> {
+pub fn directory_in(view: &dyn StateReader, parent: InodeId, component: &[u8]) -> Result<Option<InodeId>, StateError> {
     Ok(child(view, parent, component, true)?.map(EntryTarget::inode))
 }
 
 /// Returns the directory with this path below `start`, if it exists. The path is empty, or ends with a slash.
-pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &str) -> Result<Option<InodeId>, StateError> {
+pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &[u8]) -> Result<Option<InodeId>, StateError> {
     let mut directory = start;
-    for component in path.split_terminator('/') {
+    for component in path.split_inclusive(|byte| *byte == b'/') {
+        let component = component.strip_suffix(b"/").unwrap_or(component);
         let Some(inner) = directory_in(view, directory, component)? else { return Ok(None) };
         directory = inner;
     }
@@ -83,7 +84,7 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
     let component = path.name.base();
     for is_directory in [false, true] {
         if let Some(target) = child(view, directory, component, is_directory)? {
-            return Ok(NameLookup::Found(Link { directory, component: component.to_owned() }, target));
+            return Ok(NameLookup::Found(Link { directory, component: component.into() }, target));
         }
     }
     Ok(NameLookup::Free(directory))
@@ -139,8 +140,8 @@ pub fn find_above<T>(
     mut directory: InodeId,
     visit: impl Fn(InodeId, DirectoryState) -> Option<T>,
 ) -> Result<Option<T>, StateError> {
-    // Each level takes at least one byte of a name. There are more only if directories contain each other.
-    for _ in 0..NAME_BYTES_MAX {
+    // There are more levels only if directories contain each other.
+    for _ in 0..=DEPTH_MAX {
         let (record, state) = inodes::referred_directory(view, directory)?;
         match (visit(directory, state), record.first_link()) {
             (None, Some(link)) => directory = link.directory,
@@ -151,7 +152,7 @@ pub fn find_above<T>(
 }
 
 /// Starts to read the entries of a directory at a name. The name of a directory ends with a slash.
-pub fn entries_from(directory: InodeId, start: Bound<String>) -> RowScan<(InodeId, String), EntryTarget> {
-    let next = directory.0.checked_add(1).map(|next| (InodeId(next), String::new()));
+pub fn entries_from(directory: InodeId, start: Bound<NameBytes>) -> RowScan<(InodeId, NameBytes), EntryTarget> {
+    let next = directory.0.checked_add(1).map(|next| (InodeId(next), NameBytes::default()));
     ENTRIES.range((start.map(|name| (directory, name)), next.map_or(Bound::Unbounded, Bound::Excluded))).scan()
 }

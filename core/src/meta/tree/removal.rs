@@ -8,6 +8,7 @@ use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention,
 use crate::meta::state::{INODES, LINKS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
+use crate::name::NameBytes;
 use crate::refusal::Refusal;
 
 /// Removes one name of a file, and returns the metadata of the file afterwards.
@@ -53,7 +54,7 @@ pub fn unlink(
         InodePlace::Linked { first, count: count @ 2.. } => {
             // Another name becomes the first one, if that is removed.
             let (first, listed) = if first == *link {
-                let next = LINKS.range((id, InodeId(0), String::new())..).keys(&tx.state, 1)?.pop();
+                let next = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
                 let (_, directory, component) = next.filter(|next| next.0 == id).ok_or_else(|| INODES.damaged(id))?;
                 (Link { directory, component: component.clone() }, (id, directory, component))
             } else {

@@ -36,7 +36,7 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
     }
     let mut record = inodes::referred(&tx.state, id)?;
     entries::remove(tx, &old, source, from.parents)?;
-    let new = entries::add(tx, to, source, record.directory().map_or(0, |state| state.longest))?;
+    let new = entries::add(tx, to, source, record.directory())?;
     match &mut record.place {
         InodePlace::Linked { first, .. } if *first == old => *first = new,
         _ => {

@@ -2,7 +2,7 @@
 
 use super::{FileTarget, ListEntry, RemovalReason};
 use crate::id::{BlobNumber, InodeId, OperationId};
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct ListFiles {
     /// Lists only names that start with this text. The text can end in the middle of a directory or file name. If it is
     /// the path of a directory with a slash at the end, that directory is listed too.
-    pub prefix: String,
+    pub prefix: NameBytes,
     /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
-    pub after: Option<String>,
+    pub after: Option<NameBytes>,
     /// Maximum number of entries on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u32,
 }
@@ -25,9 +25,9 @@ pub struct ListLevel {
     /// The directory to which the prefix and all listed names are relative.
     pub start: InodeId,
     /// Lists only files and directories whose names start with this text. The text can end in the middle of a name.
-    pub prefix: String,
+    pub prefix: NameBytes,
     /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
-    pub after: Option<String>,
+    pub after: Option<NameBytes>,
     /// Maximum number of entries on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u32,
 }
@@ -52,7 +52,7 @@ pub struct EntryPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDeleted {
     /// Lists only files whose names start with this text.
-    pub prefix: String,
+    pub prefix: NameBytes,
     /// Lists only files whose whole name is `prefix`.
     pub whole_name: bool,
     /// Lists only files after this position, which is [`DeletedPage::next`] of the previous page.
@@ -91,7 +91,7 @@ pub struct DeletedFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListUploads {
     /// Lists only uploads whose file names start with this text.
-    pub prefix: String,
+    pub prefix: NameBytes,
     /// Lists only uploads after this one, which is the last one of the previous page.
     pub after: Option<(FileName, BlobNumber)>,
     /// Maximum number of uploads on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).

@@ -8,6 +8,7 @@
 //! A zero sector inside a group therefore proves that the write of the group never finished.
 
 use dfs_core::checksum::crc32c;
+use std::collections::BTreeSet;
 
 /// Size of a sector in bytes. A disk writes each sector completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -29,13 +30,13 @@ pub(super) struct GroupHeader {
 }
 
 /// The header of a group (records that are written together) as read from a segment, with the length and the checksum
-/// of the group's payload. Each byte of the payload is stored XOR `mask`.
+/// of the group's payload. Each four bytes of the payload are stored XOR `mask`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FoundHeader {
     pub header: GroupHeader,
     length: u32,
     checksum: u32,
-    mask: u8,
+    mask: u32,
 }
 
 impl FoundHeader {
@@ -66,7 +67,7 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     let mask = mask_for(payload);
     let mut group = vec![0; HEADER_BYTES];
     group.reserve_exact(group_bytes(payload.len()) - HEADER_BYTES);
-    group.extend(payload.iter().map(|byte| byte ^ mask));
+    group.extend(masked(payload, mask));
     let checksum = crc32c(&group[HEADER_BYTES..]);
     let length = u32::try_from(payload.len()).expect("a group is far smaller than 4 GiB");
     group[..4].copy_from_slice(&MAGIC);
@@ -76,7 +77,7 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     group[32..36].copy_from_slice(&header.previous.to_le_bytes());
     group[36..40].copy_from_slice(&length.to_le_bytes());
     group[40..44].copy_from_slice(&checksum.to_le_bytes());
-    group[44] = mask;
+    group[44..48].copy_from_slice(&mask.to_le_bytes());
     let own = crc32c(&group[8..HEADER_BYTES]);
     group[4..8].copy_from_slice(&own.to_le_bytes());
     group.resize(group_bytes(payload.len()), PADDING);
@@ -95,7 +96,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Option<FoundHeader> {
         header: GroupHeader { log: u64_at(8), segment: u64_at(16), offset: u64_at(24), previous: u32_at(32) },
         length: u32_at(36),
         checksum: u32_at(40),
-        mask: header[44],
+        mask: u32_at(44),
     })
 }
 
@@ -109,7 +110,7 @@ pub(super) fn read(segment: &[u8], offset: usize) -> Found {
     let Some(group) = rest.get(..group_bytes(length)) else { return Found::Damaged };
     let payload = &group[HEADER_BYTES..HEADER_BYTES + length];
     if crc32c(payload) == found.checksum {
-        let payload = payload.iter().map(|byte| byte ^ found.mask).collect();
+        let payload = masked(payload, found.mask).collect();
         return Found::Group { header: found.header, payload, checksum: found.checksum, end: offset + group.len() };
     }
     if group.chunks(SECTOR_BYTES).any(is_zero) { Found::Unwritten } else { Found::Damaged }
@@ -120,21 +121,19 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
-/// Returns the byte with which to XOR the payload of a group (records that are written together), so that no sector is
+/// Returns the word with which to XOR the payload of a group (records that are written together), so that no sector is
 /// all zeros. A zero sector then proves that the write of the group never finished.
-fn mask_for(payload: &[u8]) -> u8 {
-    let mut runs = [false; 256];
-    let (mut last, mut length) = (0, 0);
-    for byte in payload {
-        length = if *byte == last { length + 1 } else { 1 };
-        last = *byte;
-        if length >= SECTOR_BYTES {
-            runs[usize::from(last)] = true;
-        }
-    }
-    // There is always such a byte: names are UTF-8, which never contains 0xFF, so an entry cannot have long runs of
-    // every byte.
-    (0..=u8::MAX).find(|mask| !runs[usize::from(*mask)]).unwrap_or(0)
+fn mask_for(payload: &[u8]) -> u32 {
+    // The first sector has the header, and an incomplete last one has padding. Each other one rules out at most one mask.
+    let sectors = payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
+    let repeating = sectors.filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
+    let unfit: BTreeSet<&[u8]> = repeating.map(|sector| &sector[..4]).collect();
+    (0..u32::MAX).find(|mask| !unfit.contains(&mask.to_le_bytes()[..])).expect("a group is far smaller than 4 GiB")
+}
+
+fn masked(payload: &[u8], mask: u32) -> impl Iterator<Item = u8> {
+    let mask = mask.to_le_bytes();
+    payload.iter().enumerate().map(move |(at, byte)| byte ^ mask[at % 4])
 }
 
 #[cfg(test)]
@@ -155,7 +154,12 @@ mod tests {
         let mut mixed = vec![0; 2000];
         mixed.extend([1; 600]);
         mixed.extend([0xFF; 600]);
-        for payload in [Vec::new(), vec![5], vec![0; 464], vec![0; 465], vec![0; 5000], vec![0xFF; 5000], mixed] {
+        // Users choose names and attributes, so there can be a long run of every byte.
+        let runs = (0..=u8::MAX).flat_map(|byte| [byte; 2 * SECTOR_BYTES]).collect();
+        let words = (0..9_u32).flat_map(|word| word.to_le_bytes().repeat(SECTOR_BYTES)).collect();
+        for payload in
+            [runs, words, Vec::new(), vec![5], vec![0; 464], vec![0; 465], vec![0; 5000], vec![0xFF; 5000], mixed]
+        {
             let segment = segment(&payload);
             let end = segment.len() - 1024;
             assert!(segment[512..end].chunks(SECTOR_BYTES).all(|sector| !is_zero(sector)), "{} bytes", payload.len());

@@ -23,7 +23,7 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
     let (follower, client) = ((Role::Metadata, "2"), (Role::Client, "alice"));
-    let list = ListFiles { prefix: String::new(), after: None, limit: 1 };
+    let list = ListFiles { prefix: "".into(), after: None, limit: 1 };
 
     let listed = cluster.list_as(follower, &for_client(&list)).await;
     assert!(listed.unwrap().entries.is_empty());

@@ -16,7 +16,7 @@ fn fails<R>(change: impl FnOnce(&mut StateTables) -> R) -> bool {
 fn each_name_leads_to_a_file_that_lists_it() {
     let named = |inode| {
         fails(|state| {
-            state.file_entries.insert((DIRECTORY, "b".to_owned()), inode);
+            state.file_entries.insert((DIRECTORY, "b".into()), inode);
             state.directory_mut(DIRECTORY).entries = 2;
         })
     };
@@ -28,10 +28,10 @@ fn each_name_leads_to_a_file_that_lists_it() {
 fn a_file_counts_and_lists_its_names() {
     let with_link = |count, listed: &[&str]| {
         fails(|state| {
-            state.file_entries.insert((DIRECTORY, "b".to_owned()), FILE);
+            state.file_entries.insert((DIRECTORY, "b".into()), FILE);
             state.directory_mut(DIRECTORY).entries = 2;
             state.inode_mut(FILE).place = InodePlace::Linked { first: link(DIRECTORY, "a"), count };
-            state.links.extend(listed.iter().map(|name| (FILE, DIRECTORY, (*name).to_owned())));
+            state.links.extend(listed.iter().map(|name| (FILE, DIRECTORY, (*name).into())));
         })
     };
     assert!(!with_link(2, &["b"]));
@@ -41,7 +41,7 @@ fn a_file_counts_and_lists_its_names() {
 
 #[test]
 fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
-    let (new, entry) = (InodeId(7), |parent| (parent, "e".to_owned()));
+    let (new, entry) = (InodeId(7), |parent| (parent, "e".into()));
     let empty = |is_kept| {
         fails(|state| {
             state
@@ -77,7 +77,7 @@ fn a_directory_counts_its_entries() {
 fn a_directorys_length_bound_is_high_enough() {
     let longest = |inode, length| fails(|state| state.directory_mut(inode).longest = length);
     assert!(!longest(DIRECTORY, 1) && longest(DIRECTORY, 0));
-    assert!(!longest(InodeId::ROOT, 6) && longest(InodeId::ROOT, 5) && longest(InodeId::ROOT, 2_000));
+    assert!(!longest(InodeId::ROOT, 6) && longest(InodeId::ROOT, 5) && longest(InodeId::ROOT, 40_000));
 }
 
 #[test]

@@ -67,8 +67,8 @@ fn add_tree(state: &mut StateTables) {
     state.inodes.insert(InodeId::ROOT, directory(InodePlace::Root, root));
     state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one));
     state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), version(3, Some((1, 100)))));
-    state.directory_entries.insert((InodeId::ROOT, "d".to_owned()), DIRECTORY);
-    state.file_entries.insert((DIRECTORY, "a".to_owned()), FILE);
+    state.directory_entries.insert((InodeId::ROOT, "d".into()), DIRECTORY);
+    state.file_entries.insert((DIRECTORY, "a".into()), FILE);
 }
 
 fn add_trash(state: &mut StateTables) {
@@ -76,7 +76,7 @@ fn add_trash(state: &mut StateTables) {
     let item = TrashItem::Entry(EntryTarget::File(DELETED));
     state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), version(2, None)));
     state.trash.insert(trash_key(0), TrashRecord { item, origin: Some(origin) });
-    state.removed.insert(("e".to_owned(), 0), NOW);
+    state.removed.insert(("e".into(), 0), NOW);
     state.keep_old(FILE, version(1, None));
 }
 
@@ -96,7 +96,7 @@ fn add_blobs(state: &mut StateTables) {
         UploadRecord { blob: number, user: String::new(), name: name("b"), size_hint: None, source_time: None };
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
-    state.open_uploads.insert("b".to_owned(), vec![number]);
+    state.open_uploads.insert("b".into(), vec![number]);
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
 }
 
@@ -150,7 +150,7 @@ pub fn trash_key(number: u64) -> TrashKey {
 }
 
 pub fn link(directory: InodeId, component: &str) -> Link {
-    Link { directory, component: component.to_owned() }
+    Link { directory, component: component.into() }
 }
 
 /// Returns the place of an inode with one name.

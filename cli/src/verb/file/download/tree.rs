@@ -17,30 +17,32 @@ use crate::local::part_file::set_modified;
 use crate::view::output::note;
 use crate::view::progress::SharedProgress;
 use crate::view::transfer::{TransferOutcome, TransferTotals, Transferred};
-use dfs_client::{ClientError, DownloadRequest, Progress, TransferMemory};
+use dfs_client::{ClientError, DownloadRequest, NameBytes, Progress, TransferMemory};
 use dfs_core::id::Revision;
 use dfs_core::limit::DOWNLOADS_AT_ONCE;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{DirectoryInfo, FileAttributes, FileInfo, FileMode, ListEntry};
 use futures_util::stream::{self, Stream, StreamExt};
 use rustix::fs::{Mode, OFlags, openat};
+use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 impl Download<'_> {
-    pub async fn tree(&self, directory: &str) -> Result<(), Failure> {
+    pub async fn tree(&self, directory: &NameBytes) -> Result<(), Failure> {
         let arguments = self.arguments;
         let directory = Directory::named(directory)?;
         let into = arguments.out.clone().unwrap_or_else(|| PathBuf::from(directory.base()));
-        let progress = SharedProgress::new(arguments.verb(), directory.shown(), arguments.is_quiet());
+        let progress = SharedProgress::new(arguments.verb(), &directory.shown(), arguments.is_quiet());
         let request = DownloadRequest { memory: Some(TransferMemory::default()), ..arguments.request() };
         let mut totals = TransferTotals::new(arguments.goal(), arguments.json);
         let is_new = arguments.out.is_none() || !into.exists();
-        let listing = self.client.tree().list(directory.prefix.as_str());
+        let listing = self.client.tree().list(&directory.prefix);
         let hard_links = HardLinks::default();
         let directories = AtomicU64::new(0);
         let files = stream::unfold(Some(listing), async |listing| {
@@ -169,7 +171,7 @@ impl Download<'_> {
     /// Restores the modification times and permissions of all directories. This is done last, because files that are
     /// created in a directory change its modification time. Leaves the directory `into` as it is unless `is_new`.
     async fn restore_attributes(&self, directory: &Directory, into: &Path, is_new: bool) -> Result<(), Failure> {
-        let mut listing = self.client.tree().list(directory.prefix.as_str());
+        let mut listing = self.client.tree().list(&directory.prefix);
         while let Some(entry) = listing.next_entry().await? {
             let ListEntry::Directory(DirectoryInfo { name, attributes, is_kept: true, .. }) = entry else {
                 continue;
@@ -227,44 +229,44 @@ async fn report_all(
 struct Directory {
     /// The text with which the names of all files in the directory begin. It ends with a slash, or is empty for the
     /// root.
-    prefix: String,
+    prefix: NameBytes,
 }
 
 impl Directory {
     /// Parses the name of a directory in the cluster, with or without a slash at the end. An empty name is the root.
-    fn named(text: &str) -> Result<Directory, Failure> {
-        let name = text.strip_suffix('/').unwrap_or(text);
+    fn named(text: &NameBytes) -> Result<Directory, Failure> {
+        let name = text.strip_suffix(b"/").unwrap_or(text);
         if name.is_empty() {
-            return Ok(Directory { prefix: String::new() });
+            return Ok(Directory { prefix: NameBytes::default() });
         }
         let checked = FileName::new(name)
             .map_err(|error| Failure::new(Exit::Usage, format_args!("{text:?} is not a valid directory: {error}")))?;
-        Ok(Directory { prefix: format!("{checked}/") })
+        Ok(Directory { prefix: checked.prefix() })
     }
 
     /// Returns the last component of the directory's name, or `.` for the root.
-    fn base(&self) -> &str {
-        match self.prefix.trim_end_matches('/').rsplit('/').next() {
-            Some(base) if !base.is_empty() => base,
-            _ => ".",
+    fn base(&self) -> &OsStr {
+        match self.prefix.without_slash().rsplit(|byte| *byte == b'/').next() {
+            Some(base) if !base.is_empty() => OsStr::from_bytes(base),
+            _ => OsStr::new("."),
         }
     }
 
-    fn shown(&self) -> &str {
-        if self.prefix.is_empty() { "/" } else { &self.prefix }
+    fn shown(&self) -> String {
+        if self.prefix.is_empty() { "/".to_owned() } else { self.prefix.to_string() }
     }
 
     /// Returns the path of a directory relative to the chosen local directory. The path is empty if it is that
     /// directory itself. Fails like [`Directory::local`].
     fn local_directory(&self, name: &FileName) -> Result<PathBuf, Failure> {
-        if self.prefix.strip_suffix('/') == Some(name.as_str()) { Ok(PathBuf::new()) } else { self.local(name) }
+        if self.prefix == name.prefix() { Ok(PathBuf::new()) } else { self.local(name) }
     }
 
     /// Returns the path of a file relative to the chosen local directory. Fails if the path leads out of that
     /// directory.
     fn local(&self, name: &FileName) -> Result<PathBuf, Failure> {
         let outside = || Failure::new(Exit::Refused, "its name leads out of the local directory");
-        let below = Path::new(name.as_str().strip_prefix(&self.prefix).ok_or_else(outside)?);
+        let below = Path::new(OsStr::from_bytes(name.as_bytes().strip_prefix(&*self.prefix).ok_or_else(outside)?));
         // The check follows the path rules of the local file system, not those of the cluster.
         let plain = below.components().all(|component| matches!(component, Component::Normal(_)));
         if plain && below.file_name().is_some() { Ok(below.to_owned()) } else { Err(outside()) }
@@ -354,7 +356,8 @@ mod tests {
         let right = |id| listed(id, Ok(Transferred { outcome: TransferOutcome::Downloaded, resumed_bytes: 0 }));
         let run = async |results: Vec<ListedResult>| {
             let mut reported = Vec::new();
-            let stopped = report_all(stream::iter(results), |entry, _, _| reported.push(entry.text())).await;
+            let stopped =
+                report_all(stream::iter(results), |entry, _, _| reported.push(entry.text().to_string())).await;
             (reported, stopped.map(|failure| failure.exit))
         };
         assert_eq!(run(vec![fails(1, Exit::Integrity), right(2)]).await, (names(&[1, 2]), None));
@@ -366,7 +369,7 @@ mod tests {
     }
 
     fn local(directory: &str, name: &str) -> PathBuf {
-        Directory::named(directory).unwrap().local(&FileName::new(name).unwrap()).unwrap()
+        Directory::named(&directory.into()).unwrap().local(&FileName::new(name).unwrap()).unwrap()
     }
 
     #[test]
@@ -374,18 +377,18 @@ mod tests {
         assert_eq!(local("photos", "photos/2026/cat.jpg"), Path::new("2026/cat.jpg"));
         assert_eq!(local("photos/", "photos/cat.jpg"), Path::new("cat.jpg"));
         assert_eq!(local("", "a/b"), Path::new("a/b"));
-        let photos = Directory::named("a/photos").unwrap();
-        assert_eq!((photos.base(), photos.shown()), ("photos", "a/photos/"));
-        let all = Directory::named("/").unwrap();
-        assert_eq!((all.base(), all.shown()), (".", "/"));
+        let photos = Directory::named(&"a/photos".into()).unwrap();
+        assert_eq!((photos.base(), photos.shown()), (OsStr::new("photos"), "a/photos/".to_owned()));
+        let all = Directory::named(&"/".into()).unwrap();
+        assert_eq!((all.base(), all.shown()), (OsStr::new("."), "/".to_owned()));
     }
 
     #[test]
     fn nothing_leads_out_of_the_chosen_directory() {
         for wrong in ["..", "a/..", "/etc", "a//b", "./a"] {
-            assert_eq!(Directory::named(wrong).unwrap_err().exit, Exit::Usage, "{wrong}");
+            assert_eq!(Directory::named(&wrong.into()).unwrap_err().exit, Exit::Usage, "{wrong}");
         }
-        let photos = Directory::named("photos").unwrap();
+        let photos = Directory::named(&"photos".into()).unwrap();
         for other in ["photos", "photosynthesis/a", "other/photos/a"] {
             assert!(photos.local(&FileName::new(other).unwrap()).is_err(), "{other}");
         }

@@ -102,7 +102,7 @@ impl TreeUpload<'_> {
         }
         let walk = Walk::begin(root, &self.request.name, self.links);
         let mut walk = Some(walk.map_err(|cause| Failure::local_file("read", root, &cause))?);
-        let progress = SharedProgress::new("uploading", self.request.name.as_str(), self.quiet || self.json);
+        let progress = SharedProgress::new("uploading", &self.request.name.to_string(), self.quiet || self.json);
         let memory = Semaphore::new(CLIENT_IN_FLIGHT_BYTES / BLOCK_BYTES as usize);
         let shared = Shared { progress, memory, hard_links: HardLinks::default() };
         let mut totals = TransferTotals::new(TransferOutcome::Uploaded, self.json);

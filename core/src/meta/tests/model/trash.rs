@@ -81,7 +81,8 @@ impl Model {
     }
 
     pub fn purge(&mut self, Purge { prefix, whole_name }: &Purge) -> Purged {
-        let fits = |text: String| if *whole_name { text == *prefix } else { text.starts_with(prefix) };
+        let fits =
+            |text: String| if *whole_name { *prefix == text.as_str() } else { text.as_bytes().starts_with(prefix) };
         let (mut purged, mut inodes) = (Purged::default(), Vec::new());
         for mut item in std::mem::take(&mut self.trash) {
             if self.listed_name(&item).is_some_and(fits) {

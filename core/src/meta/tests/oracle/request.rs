@@ -107,7 +107,7 @@ impl Run {
                 key.of(MakeLink { inode, path: path(text), replaces: true }).into()
             }
             Step::Purge { prefix, whole_name } => {
-                key.of(Purge { prefix: (*prefix).to_owned(), whole_name: *whole_name }).into()
+                key.of(Purge { prefix: (*prefix).into(), whole_name: *whole_name }).into()
             }
             Step::MakeDirectory { place, is_exclusive } => key
                 .of(MakeDirectory { path: self.path(place), attributes: START.into(), is_exclusive: *is_exclusive })

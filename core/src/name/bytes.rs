@@ -1,0 +1,153 @@
+//! The bytes of names, and the text that stands for them in terminals, logs and JSON.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::ffi::{OsStr, OsString};
+use std::fmt::{self, Write};
+use std::ops::Deref;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+/// A name or a part of one, not checked: a component, a prefix, or a position in a listing. It need not be UTF-8.
+///
+/// It is shown, and written in JSON, as text in which `\xNN` stands for one byte. That form is used for bytes that are not valid
+/// UTF-8, for control characters, and for a backslash that would be read as the start of such an escape. So the text is safe for
+/// a terminal, and [`NameBytes::from_escaped`] gives the bytes back.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NameBytes(Vec<u8>);
+
+impl NameBytes {
+    /// Joins pieces, with nothing between them.
+    #[must_use]
+    pub fn concat(pieces: &[&[u8]]) -> NameBytes {
+        NameBytes(pieces.concat())
+    }
+
+    /// Returns the bytes that are shown as `text`.
+    #[must_use]
+    pub fn from_escaped(text: &str) -> NameBytes {
+        let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+        while let Some(first) = rest.first() {
+            let (byte, length) = escape_at(rest).map_or((*first, 1), |byte| (byte, 4));
+            bytes.push(byte);
+            rest = &rest[length..];
+        }
+        NameBytes(bytes)
+    }
+
+    /// Returns the bytes without the slashes at their end.
+    #[must_use]
+    pub fn without_slash(&self) -> &[u8] {
+        &self.0[..self.0.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1)]
+    }
+}
+
+/// Returns the byte for which `\xNN` at the start of `text` stands, if it starts so.
+fn escape_at(text: &[u8]) -> Option<u8> {
+    let [b'\\', b'x', high, low, ..] = *text else { return None };
+    u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
+}
+
+impl fmt::Display for NameBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let escape = |text: &mut String, bytes: &[u8]| bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"));
+        let mut text = String::with_capacity(self.0.len());
+        for chunk in self.0.utf8_chunks() {
+            for (at, character) in chunk.valid().char_indices() {
+                let rest = &chunk.valid().as_bytes()[at..];
+                if character.is_control() || escape_at(rest).is_some() {
+                    escape(&mut text, &rest[..character.len_utf8()])?;
+                } else {
+                    text.push(character);
+                }
+            }
+            escape(&mut text, chunk.invalid())?;
+        }
+        f.pad(&text)
+    }
+}
+
+impl fmt::Debug for NameBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{self}\"")
+    }
+}
+
+impl Deref for NameBytes {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl PartialEq<&str> for NameBytes {
+    fn eq(&self, text: &&str) -> bool {
+        self.0 == text.as_bytes()
+    }
+}
+
+macro_rules! made_from {
+    ($($source:ty: $bytes:expr;)+) => {$(
+        impl From<$source> for NameBytes {
+            fn from(source: $source) -> NameBytes {
+                NameBytes($bytes(source))
+            }
+        }
+    )+};
+}
+
+made_from! {
+    Vec<u8>: std::convert::identity;
+    &[u8]: <[u8]>::to_vec;
+    String: String::into_bytes;
+    &String: |text: &String| text.as_bytes().to_vec();
+    &str: Vec::from;
+    OsString: OsString::into_vec;
+    &OsStr: |name: &OsStr| name.as_bytes().to_vec();
+    &NameBytes: |name: &NameBytes| name.0.clone();
+}
+
+impl Serialize for NameBytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() { serializer.collect_str(self) } else { serializer.serialize_bytes(&self.0) }
+    }
+}
+
+impl<'de> Deserialize<'de> for NameBytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<NameBytes, D::Error> {
+        if deserializer.is_human_readable() {
+            String::deserialize(deserializer).map(|text| NameBytes::from_escaped(&text))
+        } else {
+            Vec::deserialize(deserializer).map(NameBytes)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn only_what_is_unsafe_or_ambiguous_is_escaped() {
+        for (bytes, text) in [
+            ("café/b…".as_bytes(), "café/b…"),
+            (b"caf\xe9", r"caf\xe9"),
+            (b"a\nb\x1b[2J", r"a\x0ab\x1b[2J"),
+            ("\u{9b}".as_bytes(), r"\xc2\x9b"),
+            (br"C:\xerox\x4", r"C:\xerox\x4"),
+            (br"caf\xe9", r"caf\x5cxe9"),
+        ] {
+            assert_eq!(NameBytes::from(bytes).to_string(), text);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_text_is_lossless(bytes in prop::collection::vec(prop::sample::select(b"\\x5cE\n\xc3\xa9\xff".to_vec()), 0..12)) {
+            let name = NameBytes::from(bytes);
+            prop_assert!(!name.to_string().chars().any(char::is_control));
+            prop_assert_eq!(&NameBytes::from_escaped(&name.to_string()), &name);
+            prop_assert_eq!(postcard::from_bytes::<NameBytes>(&postcard::to_stdvec(&name).unwrap()).unwrap(), name);
+        }
+    }
+}

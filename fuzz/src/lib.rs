@@ -4,7 +4,7 @@
 //! computes the checksums again. The decoder must refuse the result or return something usable, and must not panic.
 //!
 //! The targets are next to their decoders, most of which are private. Their names end with `_fuzzing`. In `cargo test`, each gets
-//! the same inputs every time. `scripts/fuzz` runs them with new inputs from bolero.
+//! the same inputs every time. `scripts/fuzz` runs them with new inputs from libFuzzer.
 
 mod input;
 
@@ -31,7 +31,7 @@ pub type Target = fn(&mut Input<'_>) -> bool;
 macro_rules! run {
     ($target:expr) => {{
         let target: $crate::Target = $target;
-        // bolero's own inputs have no fixed seed. So it only replays saved ones, unless `scripts/fuzz` asks for more.
+        // bolero's own inputs have no fixed seed, so it gets none. In the build of `scripts/fuzz`, libFuzzer takes over here.
         $crate::bolero::check!().with_iterations(0).with_max_len($crate::INPUT_BYTES_MAX).for_each(|bytes: &[u8]| {
             target(&mut $crate::Input::new(bytes));
         });

@@ -62,6 +62,7 @@ pub enum Verb {
     /// Mount the cluster as a directory
     Mount(mount::MountArgs),
     /// Unmount the cluster when everything is stored
+    #[command(alias = "unmount")]
     Umount(umount::UmountArgs),
     /// Show the state of the cluster
     Status(status::StatusArgs),

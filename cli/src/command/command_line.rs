@@ -3,6 +3,7 @@
 use crate::command::exit::Exit;
 use crate::command::help;
 use crate::verb::Verb;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use std::ffi::OsString;
 
@@ -18,8 +19,33 @@ pub struct CommandLine {
 impl CommandLine {
     /// Parses the arguments of the process. The error may also be the text of `--help` or `--version`.
     pub fn from_arguments(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
-        CommandLine::from_arg_matches(&help::grouped(CommandLine::command()).try_get_matches_from(arguments)?)
+        let matches = help::grouped(CommandLine::command()).try_get_matches_from(arguments);
+        CommandLine::from_arg_matches(&matches.map_err(without_bad_tips)?)
     }
+}
+
+/// Removes the tips that mislead. Clap suggests `--exclude` for `--include`, and to pass an unknown option as a name.
+fn without_bad_tips(mut error: clap::Error) -> clap::Error {
+    let (typed, tip) = match error.kind() {
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
+        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand),
+        _ => return error,
+    };
+    let typed = error.get(typed).map(ToString::to_string).unwrap_or_default();
+    let is_close = |word: &String| word.starts_with(&typed) || strsim::damerau_levenshtein(&typed, word) < 2;
+    let close: Vec<String> = match error.remove(tip) {
+        Some(ContextValue::String(word)) => [word].into_iter().filter(is_close).collect(),
+        Some(ContextValue::Strings(words)) => words.into_iter().filter(is_close).collect(),
+        _ => Vec::new(),
+    };
+    if close.is_empty() {
+        // The line of usage repeats the tip.
+        error.remove(ContextKind::Usage);
+    } else {
+        error.insert(tip, ContextValue::Strings(close));
+    }
+    error.remove(ContextKind::Suggested);
+    error
 }
 
 fn after_help() -> String {
@@ -136,12 +162,25 @@ mod tests {
             "dfs-cli undelete --prefix a --since 2h",
             "dfs-cli mkdir -p a b/",
             "dfs-cli df -h",
+            "dfs-cli mount here -d",
+            "dfs-cli mount -d here --prefix a",
+            "dfs-cli mount dfs:a here --daemon",
             "dfs-cli cluster down --cluster prod",
             "dfs-cli man",
             "dfs-cli man --dir man1",
         ] {
             parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
         }
+    }
+
+    #[test]
+    fn only_typing_errors_get_a_tip() {
+        let has_tip = |line: &str| {
+            let error = CommandLine::from_arguments(line.split(' ').map(OsString::from).collect()).unwrap_err();
+            error.to_string().contains("tip:")
+        };
+        assert_eq!(["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"].map(has_tip), [true; 3]);
+        assert_eq!(["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip), [false; 3]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Positional arguments that are files or directories in a cluster.
 //!
 //! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`, an argument may begin
-//! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name. The option `--name` takes a
-//! name literally.
+//! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
+//! must not begin like that of a cluster. The option `--name` takes a name literally.
 
 use crate::command::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use crate::command::connect::ClusterArgs;
@@ -26,6 +26,8 @@ pub struct RemotePath {
     /// Absent for the root.
     pub name: Option<FileName>,
     has_slash: bool,
+    /// True if neither `dfs:` nor `CLUSTER:` nor an option says that this is a name in a cluster.
+    is_bare: bool,
 }
 
 /// The names in a cluster that a command works on.
@@ -65,17 +67,19 @@ pub fn split_cluster(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Opti
     let colon = text.iter().position(|byte| *byte == b':')?;
     let (cluster, rest) = (str::from_utf8(&text[..colon]).ok()?, &text[colon + 1..]);
     let cluster = if cluster == CURRENT_CLUSTER { None } else { Some(cluster.parse().ok().filter(exists)?) };
-    Some((cluster, rest.strip_prefix(b"/").unwrap_or(rest)))
+    Some((cluster, rest.strip_prefix(b"//").or(rest.strip_prefix(b"/")).unwrap_or(rest)))
 }
 
 impl RemotePath {
     fn parse(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Result<RemotePath, InvalidName> {
-        let (cluster, text) = split_cluster(text, exists).unwrap_or((None, text));
+        let split = split_cluster(text, exists);
+        let is_bare = split.is_none();
+        let (cluster, text) = split.unwrap_or((None, text));
         let name = match NameBytes::from(text).without_slash() {
             b"" | b"." => None,
             name => Some(FileName::new(name)?),
         };
-        Ok(RemotePath { cluster, name, has_slash: text.ends_with(b"/") })
+        Ok(RemotePath { cluster, name, has_slash: text.ends_with(b"/") && text != b"./", is_bare })
     }
 
     /// Parses an argument whose position decides whether it is local or in the cluster.
@@ -89,6 +93,29 @@ impl RemotePath {
     /// Returns the positional arguments together with the value of `--name`.
     pub fn all(paths: &[RemotePath], name: Option<&FileName>) -> Vec<RemotePath> {
         paths.iter().cloned().chain(name.cloned().map(RemotePath::from)).collect()
+    }
+
+    /// True if this is written without `dfs:` or `CLUSTER:`.
+    pub fn is_bare(&self) -> bool {
+        self.is_bare
+    }
+
+    /// True for `.`, which is the root here, but looks like a local path.
+    pub fn is_current_directory(&self) -> bool {
+        self.is_bare && self.name.is_none() && !self.has_slash
+    }
+
+    /// Checks a name that a command may create. Fails if it begins like that of a cluster: `prdo:x` is a typing error.
+    pub fn check_new(&self) -> Result<(), Failure> {
+        let bare = self.name.as_ref().filter(|_| self.is_bare);
+        match bare.and_then(|name| split_cluster(name.as_bytes(), |_| true)) {
+            Some((Some(cluster), _)) => {
+                Err(Failure::new(Exit::NotFound, format_args!("no cluster has the name {cluster}")).hint(format_args!(
+                    "see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// True if only a directory can be meant.
@@ -173,7 +200,7 @@ impl RemotePath {
 
 impl From<FileName> for RemotePath {
     fn from(name: FileName) -> RemotePath {
-        RemotePath { cluster: None, name: Some(name), has_slash: false }
+        RemotePath { cluster: None, name: Some(name), has_slash: false, is_bare: false }
     }
 }
 
@@ -227,6 +254,7 @@ pub mod tests {
             ("a//", false, "a/"),
             ("dfs:a", false, "a"),
             ("dfs:/a/", false, "a/"),
+            ("dfs://a", false, "a"),
             ("prod:a:b", true, "a:b"),
             ("prod:", true, "/"),
             ("10:30.log", false, "10:30.log"),
@@ -238,6 +266,12 @@ pub mod tests {
         for wrong in ["/etc", "..", "a/../b", "a//b", "dfs:.."] {
             assert!(RemotePath::parse(wrong.as_bytes(), |_| false).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_new_name_does_not_begin_like_a_cluster() {
+        assert!(["a", "a/b:c", "a.b:c", "dfs:prdo:x", "prod:a:b"].iter().all(|text| path(text).check_new().is_ok()));
+        assert!(["prdo:x", "prdo:", "prdo:a/"].iter().all(|text| path(text).check_new().is_err()));
     }
 
     #[test]

@@ -22,8 +22,12 @@ Names of clusters, and of files and directories in the cluster, are completed to
 
 const PROGRAM: &str = "dfs-cli";
 const VARIABLE: &str = "COMPLETE";
-/// The script of the library neither quotes names nor completes after a colon.
-const BASH_SCRIPT: &str = include_str!("completions/dfs-cli.bash");
+/// The scripts of the library do not handle names with spaces, quotes or colons.
+const SCRIPTS: [(&str, &str); 3] = [
+    ("bash", include_str!("completions/dfs-cli.bash")),
+    ("fish", include_str!("completions/dfs-cli.fish")),
+    ("zsh", include_str!("completions/dfs-cli.zsh")),
+];
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -52,11 +56,10 @@ pub fn answer_shell() -> Result<bool, Failure> {
 
 fn script(shell: &str) -> std::io::Result<Vec<u8>> {
     let mut script = Vec::new();
-    match Shells::builtins().completer(shell) {
-        Some(completer) if shell != "bash" => {
-            completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)?
-        }
-        _ => script.extend_from_slice(BASH_SCRIPT.as_bytes()),
+    if let Some((_, own)) = SCRIPTS.iter().find(|(name, _)| *name == shell) {
+        script.extend_from_slice(own.as_bytes());
+    } else if let Some(completer) = Shells::builtins().completer(shell) {
+        completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)?;
     }
     Ok(script)
 }

@@ -30,7 +30,7 @@ fn verdict(diagnosis: &Diagnosis) -> Markup {
     let tone = Tone::from(diagnosis.verdict);
     let meaning = match diagnosis.verdict {
         Verdict::Healthy => "The leader has checked everything, and nothing needs you.",
-        Verdict::Degraded => "The cluster works, but with less protection than it should have.",
+        Verdict::Degraded => "The cluster works, but something needs your attention.",
         Verdict::DataAtRisk => "Some data cannot be read, or one more failure can lose it.",
         Verdict::Unavailable => "The cluster serves no requests, or accepts no uploads.",
     };

@@ -32,7 +32,7 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
             }
         }
     };
-    card("Chunks by live copies", counted(all, "chunk", "chunks"), body)
+    card("Chunks by live copies", html! { (counted(all, "chunk", "chunks")) ", including the trash" }, body)
 }
 
 pub fn progress(report: &LeaderReport) -> Markup {

@@ -63,16 +63,15 @@ impl Subject {
 
 impl ValueCompleter for Subject {
     fn complete(&self, typed: &OsStr) -> Vec<CompletionCandidate> {
-        self.complete_at(0, typed)
-    }
-
-    fn complete_at(&self, index: usize, typed: &OsStr) -> Vec<CompletionCandidate> {
+        // The words are the program, `--`, the program again, the verb and the arguments. The library's own count of
+        // arguments is the same for the first two.
+        let is_first = std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count() <= 4;
         let local = || PathCompleter::any().complete(typed);
         let has_cluster = split_cluster(typed.as_bytes(), |name| name.path().is_ok()).is_some();
         match self {
             Subject::Remote => remote_names(typed),
-            Subject::Upload if index == 0 => local(),
-            Subject::Download if index == 0 => remote_names(typed),
+            Subject::Upload if is_first => local(),
+            Subject::Download if is_first => remote_names(typed),
             Subject::Upload | Subject::Download => remote_names(typed).into_iter().chain(local()).collect(),
             Subject::Anywhere if has_cluster => remote_names(typed),
             Subject::Anywhere => {

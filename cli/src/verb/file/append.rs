@@ -58,6 +58,7 @@ pub struct AppendArgs {
 impl AppendArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (file, target) = (self.source.clone().or(self.file.clone()).unwrap_or_default(), self.target());
+        target.check_new()?;
         let not_a_file = || Failure::new(Exit::Usage, format_args!("cannot append to {target}: name a file"));
         let name = target.file().ok_or_else(not_a_file)?;
         run_interruptible(async |world| {

@@ -99,6 +99,9 @@ impl CopyArgs {
     /// Copies files and directories that are in a cluster to the last path.
     fn copy_stored(&self, paths: &[RemotePath]) -> Result<(), Failure> {
         let Some((target, sources)) = paths.split_last() else { return Ok(()) };
+        if target.is_current_directory() {
+            return Err(self.advise(Failure::new(Exit::Usage, "the target is local, but no source is in a cluster")));
+        }
         let (from, to) = (self.cluster.of(sources)?, self.cluster.of([target])?);
         run_with_client(
             |world| from.client(world),
@@ -170,12 +173,12 @@ impl CopyArgs {
         let done = match file {
             Some(file) => {
                 let copy = client.tree().copy_revision(&file, to.clone(), self.replace()).await?;
-                format!("copied {from} to {to}: {}", ByteCount(copy.size))
+                format!("copied {from} to {to} within the cluster: {}", ByteCount(copy.size))
             }
             None => {
                 let copied = client.tree().copy_directory(from, to, self.replace()).await?;
                 format!(
-                    "copied {from}/ to {to}/: {}, {}",
+                    "copied {from}/ to {to}/ within the cluster: {}, {}",
                     count(copied.files, "file", "files"),
                     ByteCount(copied.bytes)
                 )

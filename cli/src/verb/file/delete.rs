@@ -9,7 +9,7 @@ use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::operands::for_each;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::output::note;
+use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::{NameBytes, OperationId, Removal, Tree};
@@ -24,9 +24,12 @@ Examples:
   dfs-cli delete photos/2026/cat.jpg
   dfs-cli rm -r photos              the directory photos, but not photos-2026
   dfs-cli rm --prefix photos        both of them
+  dfs-cli rm -r photos --dry-run    lists what would be deleted
   dfs-cli rm --id 7
 
 Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that is created or replaced while -r runs may stay.";
+
+const HINT: &str = "delete it with -r";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -39,6 +42,9 @@ pub struct DeleteArgs {
     /// With -r or --prefix: do not ask for confirmation
     #[arg(short, long, short_alias = 'f', conflicts_with_all = ["name", "id"])]
     yes: bool,
+    /// List what would be deleted, and delete nothing
+    #[arg(long, alias = "dryrun", conflicts_with_all = ["id", "quiet"])]
+    dry_run: bool,
     /// Print errors only
     #[arg(short, long)]
     quiet: bool,
@@ -91,8 +97,12 @@ impl DeleteArgs {
                     if directories.contains(&path.prefix()) {
                         return self.delete_all(tree, &path.prefix()).await;
                     }
+                    if self.dry_run {
+                        let file = path.with_file(client, HINT, async |name: FileName| tree.stat(name).await).await?;
+                        return print(format_args!("would delete {}\n", file.name));
+                    }
                     let delete = async |name: FileName| tree.delete(name, None).await;
-                    self.report(deleted(&path.with_file(client, "delete it with -r", delete).await?));
+                    self.report(deleted(&path.with_file(client, HINT, delete).await?));
                     Ok(())
                 })
                 .await
@@ -102,7 +112,7 @@ impl DeleteArgs {
 
     /// Asks whether to delete all names that begin with one of the prefixes. Fails unless the user agrees.
     async fn confirm(&self, world: &World, tree: &Tree, prefixes: &[NameBytes]) -> Result<(), Failure> {
-        if self.yes || prefixes.is_empty() {
+        if self.yes || self.dry_run || prefixes.is_empty() {
             return Ok(());
         }
         check_can_confirm(false)?;
@@ -120,6 +130,14 @@ impl DeleteArgs {
     }
 
     async fn delete_all(&self, tree: &Tree, prefix: &NameBytes) -> Result<(), Failure> {
+        if self.dry_run {
+            let (mut listing, mut found) = (tree.list(prefix), Removal::default());
+            while let Some(entry) = listing.next_entry().await? {
+                found.add(&entry);
+                print(format_args!("would delete {}\n", entry.text()))?;
+            }
+            return summary(prefix, found).map(|deleted| note(format_args!("dry run; would have {deleted}")));
+        }
         let mut failed = failure_notes("not deleted");
         let removal = tree.delete_all(prefix, |entry, error| failed(&entry.text().to_string(), error)).await;
         summary(prefix, removal).map(|deleted| self.report(deleted))

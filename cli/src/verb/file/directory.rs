@@ -4,7 +4,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::operands::for_each;
-use crate::command::remote_path::NameArgs;
+use crate::command::remote_path::{NameArgs, RemotePath};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
@@ -54,6 +54,7 @@ struct CommonArgs {
 
 impl MakeDirectoryArgs {
     pub fn run(self) -> Result<(), Failure> {
+        self.common.names.paths().iter().try_for_each(RemotePath::check_new)?;
         self.common.change_each("created", async |world, client, name| {
             client.tree().make_directory(name, world.wall_clock.now()).await.map(drop)
         })

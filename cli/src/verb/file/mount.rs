@@ -8,6 +8,7 @@ use crate::command::connect::{self, ClusterChoice};
 use crate::command::exit::Exit;
 use crate::command::failure::{Failure, plain};
 use crate::command::interrupt::Interrupt;
+use crate::command::location::Location;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime;
 use crate::local::base_directory::BaseDirectory;
@@ -19,6 +20,7 @@ use dfs_client::{ClientSettings, FileName, World};
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountSettings};
 use rustix::process::{Resource, Rlimit};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
@@ -32,17 +34,20 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli mount /mnt/dfs                    # until Ctrl-C
   dfs-cli mount /mnt/dfs -d                 # until `dfs-cli umount /mnt/dfs`
-  dfs-cli mount photos --prefix photos --read-only
+  dfs-cli mount prod:photos photos --read-only
 
 Changes are durable, and other clients see them, after a few seconds, or when the program has closed the file or called fsync. Locks exclude all machines.";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, allow_missing_positional = true)]
 pub struct MountArgs {
+    /// What to mount, as dfs:PATH or CLUSTER:PATH [default: the whole cluster]
+    #[arg(conflicts_with = "prefix")]
+    source: Option<OsString>,
     /// Local directory on which to mount the cluster
     directory: PathBuf,
     /// Run in the background
-    #[arg(short, long)]
+    #[arg(short, long, alias = "daemon")]
     detach: bool,
     /// Refuse all changes
     #[arg(long)]
@@ -88,7 +93,18 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 }
 
 impl MountArgs {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
+        match self.source.as_deref().map(Location::parse).transpose()? {
+            Some(Location::Cluster(source)) => {
+                self.prefix = source.name;
+                self.cluster.cluster = source.cluster.map(|name| name.path()).transpose()?.or(self.cluster.cluster);
+            }
+            Some(local) => {
+                return Err(Failure::new(Exit::Usage, format_args!("{local} is not in a cluster"))
+                    .hint("write what to mount as dfs:PATH or CLUSTER:PATH, and the local directory after it"));
+            }
+            None => {}
+        }
         if self.detach && !self.detached {
             return start_in_background();
         }

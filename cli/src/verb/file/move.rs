@@ -19,7 +19,7 @@ Examples:
   dfs-cli move photos/cat.jpg photos/tom.jpg
   dfs-cli mv photos/2025 photos/2026 archive/
 
-Each move is atomic, also for a directory with everything below it. It never replaces an existing file. Uploads that are in progress keep their names.";
+All names are in one cluster. Each move is atomic, also for a directory with everything below it. It never replaces an existing file. Uploads that are in progress keep their names.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -42,6 +42,11 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if self.paths.iter().any(|path| path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()) {
+            return Err(Failure::new(Exit::Usage, "files cannot be moved from or to this machine")
+                .hint("use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, and write the root as /"));
+        }
+        self.paths.last().map_or(Ok(()), RemotePath::check_new)?;
         run_with_client(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {

@@ -15,6 +15,7 @@ use crate::view::table::count;
 use clap::Args;
 use dfs_client::{Client, ClientError, EarlierOperation, NameBytes, Replace, Restoration, RestoreScope};
 use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{DeletedFile, FileInfo, FileTarget, ListEntry, RemovalReason};
 use std::time::Duration;
@@ -204,8 +205,10 @@ fn earlier_operations(earlier: &[EarlierOperation]) -> Option<String> {
 
 /// Adds what the user can do to the error of a single file.
 fn explain(error: ClientError) -> Failure {
+    let is_conflict = matches!(error, ClientError::Refused(Refusal::NameConflict));
     let failure = Failure::from(error);
     let hint = match failure.exit {
+        _ if is_conflict => "restore it under another name with --to",
         Exit::NotFound => "see `dfs-cli list --deleted` for the files that can be restored; use -r for a directory",
         Exit::AlreadyExists => "restore it under another name with --to, or replace the existing file with --overwrite",
         _ => return failure,

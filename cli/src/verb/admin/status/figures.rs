@@ -5,6 +5,7 @@ use crate::view::moment::{span, span_ms};
 use crate::view::table::{count, labelled};
 use dfs_client::report::SpaceStatus;
 use dfs_core::id::NodeName;
+use dfs_core::liveness::HealthCause;
 use dfs_core::location::LEVELS;
 use dfs_core::repair::RepairSummary;
 use dfs_core::settings::SettingKey;
@@ -135,7 +136,10 @@ fn storage(summary: &ClusterSummary) -> String {
 /// Describes what is wrong with a storage node, and how the leader knows.
 pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     let mut text = node.health.to_string();
-    if let (Health::Suspect | Health::Dead, Some(change)) = (node.health, node.changed) {
+    if let (Health::Suspect | Health::Dead, Some(change)) = (node.health, node.changed)
+        // The time of the last heartbeat says the same.
+        && !(matches!(change.cause, HealthCause::Silence { .. }) && node.silent_ms.is_some())
+    {
         text += &format!(": {}", change.cause);
     }
     if let (Health::Suspect | Health::Dead, Some(silent_ms)) = (node.health, node.silent_ms) {

@@ -131,7 +131,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "metadata   2 of 3 responding\n           metadata-3 has not responded for 9.0 s\n",
         "           metadata-1 has diverged from the other metadata nodes: move its data directory aside, use --join\n",
         "storage    1 of 4 alive, 1 suspect, 1 dead, 1 unknown\n",
-        "           storage-2 is dead: no heartbeat for 30100 ms; last heartbeat 40.1 s ago\n",
+        "           storage-2 is dead; last heartbeat 40.1 s ago\n",
         "           storage-4 is alive; read-only because its disk is full or failed; slow, so it gets less work\n",
         "           and 7 more: see `dfs-cli nodes`\n",
         "space      1 MiB free of 3 MiB for files; disks: 1 GiB free of 2 GiB\n",

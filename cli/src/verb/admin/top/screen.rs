@@ -103,7 +103,9 @@ impl Screen {
         let text = self.text();
         let keys = if self.is_paused { "paused; p resumes, q quits" } else { KEYS };
         // The cursor stays in the last row, so that the terminal does not scroll.
-        let lines = text.lines().take(size.rows.saturating_sub(1 + usize::from(takes_keys)));
+        let rows = size.rows.saturating_sub(1 + usize::from(takes_keys));
+        let is_cut = text.lines().count() > rows;
+        let lines = text.lines().take(rows.saturating_sub(usize::from(is_cut))).chain(is_cut.then_some("(more below)"));
         let cut = |line| format!("\x1b[K{}\n", truncate_str(line, size.columns, ""));
         format!("\x1b[H{}\x1b[J", lines.chain(takes_keys.then_some(keys)).map(cut).collect::<String>())
     }
@@ -146,6 +148,6 @@ mod tests {
         let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, true);
         let frame = console::strip_ansi_codes(&frame);
         assert!(frame.lines().count() == 9 && frame.lines().all(|line| line.len() <= 20), "{frame}");
-        assert!(frame.lines().last().unwrap().starts_with("q quit"));
+        assert!(frame.lines().last().unwrap().starts_with("q quit") && frame.contains("more below"));
     }
 }

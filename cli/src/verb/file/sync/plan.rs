@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub deletes: bool,
+    pub keeps_newer: bool,
     pub compares_contents: bool,
     /// True if the target does not get the set-user-ID and set-group-ID bits.
     pub ignores_set_id: bool,
@@ -203,6 +204,10 @@ impl Planner {
 
     fn compare(&mut self, path: NameBytes, source: FileNode, target: FileNode) {
         let (wanted, found) = (source.attributes, target.attributes);
+        if self.rules.keeps_newer && found.modified > wanted.modified {
+            self.plan.unchanged += 1;
+            return;
+        }
         if wanted.file_type != found.file_type && found.file_type != FileType::Regular {
             // A download does not replace special files, nor links to directories.
             self.clear(path.clone(), Node::File(target));
@@ -265,7 +270,13 @@ impl Planner {
                 self.create(step.path.without_slash().into(), source);
                 return self.clear(step.path, Node::Directory(step.stamp));
             }
-            Fate::Replaced(_) => self.refuse(&step.path),
+            Fate::Replaced(_) => {
+                // Its entries are in the way of nothing now.
+                self.plan
+                    .surplus
+                    .extend(self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path)));
+                self.refuse(&step.path);
+            }
             Fate::Surplus | Fate::Stays => {}
         }
         if is_pinned {

@@ -136,9 +136,9 @@ impl Journal {
 
     /// Prints the totals, and fails if any path failed. `stopped` is the reason if some paths were not tried.
     pub fn conclude(mut self, target: &str, stopped: Option<Failure>) -> Result<(), Failure> {
-        let changes = self.changes();
-        if !self.is_quiet && (!changes.is_empty() || stopped.is_none() && self.totals.failed == 0) {
-            note(self.summary(target, changes));
+        let (changes, is_complete) = (self.changes(), stopped.is_none() && self.totals.failed == 0);
+        if !self.is_quiet && (!changes.is_empty() || is_complete) {
+            note(self.summary(target, changes, is_complete));
         }
         if !self.is_quiet && self.totals.skipped > 0 {
             note(format_args!(
@@ -163,15 +163,16 @@ impl Journal {
         all.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect()
     }
 
-    fn summary(&self, target: &str, mut changes: Vec<String>) -> String {
+    fn summary(&self, target: &str, mut changes: Vec<String>, is_complete: bool) -> String {
         let unchanged = self.totals.unchanged;
         if changes.is_empty() {
             return format!("{target} is up to date: {} unchanged", count(unchanged, "file", "files"));
         }
         changes.extend((unchanged > 0).then(|| format!("{unchanged} unchanged")));
+        let synced = if is_complete { "synced" } else { "partly synced" };
         match self.totals.dry_run {
             true => format!("dry run; {target} would have {}", changes.join(", ")),
-            false => format!("synced {target} in {}: {}", span(self.began.elapsed()), changes.join(", ")),
+            false => format!("{synced} {target} in {}: {}", span(self.began.elapsed()), changes.join(", ")),
         }
     }
 

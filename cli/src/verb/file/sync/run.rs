@@ -98,9 +98,10 @@ impl Run<'_> {
     async fn compare(&self, source: Scan, target: Scan) -> Result<(), Failure> {
         let ((mut source, reading_source), (mut target, reading_target)) =
             (Feed::new(self.world, source), Feed::new(self.world, target));
-        let SyncOptions { delete, checksum, privileged, .. } = *self.options;
+        let SyncOptions { delete, update, checksum, privileged, .. } = *self.options;
         let ignores_set_id = matches!(self.sides[1], Side::Local(_)) && !privileged;
-        let mut planner = Planner::new(Rules { deletes: delete, compares_contents: checksum, ignores_set_id });
+        let mut planner =
+            Planner::new(Rules { deletes: delete, keeps_newer: update, compares_contents: checksum, ignores_set_id });
         let transfers = FileTransfers::new(self.world, self.sides, self.options, self.kept);
         let planning = async move {
             while planner.advance(source.entries().await?, target.entries().await?) {

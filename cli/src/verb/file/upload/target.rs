@@ -39,6 +39,7 @@ impl<'a> Operands<'a> {
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
             (None, name) => name.clone().map(RemotePath::from).unwrap_or_default(),
         };
+        target.check_new()?;
         let operands = Operands { sources, target, is_positional: last.is_some(), is_recursive: arguments.recursive };
         if operands.target.is_directory() {
             operands.plan_with(true)?;

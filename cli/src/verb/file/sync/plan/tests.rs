@@ -3,7 +3,7 @@ use crate::view::json::tests::file_info;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
-const KEEP: Rules = Rules { deletes: false, compares_contents: false, ignores_set_id: false };
+const KEEP: Rules = Rules { deletes: false, keeps_newer: false, compares_contents: false, ignores_set_id: false };
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
 /// Returns a tree from words such as `a/`, `a/b` and `a/c=newer`.
@@ -106,6 +106,12 @@ fn a_file_replaces_a_directory_with_entries_only_with_delete() {
     check(KEEP, "a b", "a/ a/x b/ b/c/", "fail a, fail b");
     check(DELETE, "a", "a/ a/x/ a/x/y a.txt", "clear a/x/y, clear a/x/, clear a/, copy a, delete a.txt");
     check(DELETE, "a b", "a/ a/x=excluded b/=excluded", "fail a, fail b");
+    check(DELETE, "a", "a/ a/x a/y=excluded", "fail a, delete a/x");
+}
+
+#[test]
+fn update_keeps_files_that_are_newer_in_the_target() {
+    check(Rules { keeps_newer: true, ..KEEP }, "a=larger b=larger c=newer,larger", "a=newer b c", "copy b, copy c");
 }
 
 #[test]

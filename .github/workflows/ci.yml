@@ -1,10 +1,12 @@
-# The checks are in .ci/run, so that they also run on any other machine.
+# The checks are in .ci/, so that they also run on any other machine.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "0 3 * * *"
 
 permissions:
   contents: read
@@ -16,7 +18,7 @@ concurrency:
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -28,6 +30,8 @@ jobs:
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
       - run: .ci/run
+      - run: .ci/nightly
+        if: github.event_name == 'schedule'
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -5,7 +5,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -14,8 +14,11 @@ const CLUSTERS_MAX: usize = 8;
 /// How long a test waits for a command.
 pub const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The path of the program under test.
-pub const THIS_BUILD: &str = env!("CARGO_BIN_EXE_dfs-under-test");
+/// Returns the path of the program under test. `DFS_CLI` can name an optimised build of this tree, by its absolute path.
+pub fn this_build() -> &'static str {
+    static PATH: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("DFS_CLI").ok());
+    PATH.as_deref().unwrap_or(env!("CARGO_BIN_EXE_dfs-under-test"))
+}
 
 /// A running cluster whose data is in a temporary directory.
 pub struct Cluster {
@@ -26,7 +29,7 @@ pub struct Cluster {
 /// Returns a command that runs the program under test. Variables with the prefix `DFS_` are removed from its
 /// environment, and its output is captured. Nodes use the datagrams of a network with an MTU of 1,500 bytes.
 pub fn executable() -> Command {
-    build(THIS_BUILD)
+    build(this_build())
 }
 
 /// Like [`executable`], for any build of the program.

@@ -2,7 +2,7 @@
 
 mod browser;
 
-use crate::cluster::{Cluster, THIS_BUILD, TIMEOUT, build, bytes, wait_until};
+use crate::cluster::{Cluster, TIMEOUT, bytes, wait_until};
 use crate::repair::start_cluster;
 use browser::Browser;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -24,13 +24,8 @@ pub struct Session {
 }
 
 impl Dashboard {
-    fn start(cluster: &Cluster) -> Dashboard {
-        Dashboard::of_build(THIS_BUILD, cluster)
-    }
-
-    pub fn of_build(path: &str, cluster: &Cluster) -> Dashboard {
-        let mut process =
-            build(path).args(["dashboard", "--port", "0", "--cluster"]).arg(cluster.path()).spawn().unwrap();
+    pub fn start(cluster: &Cluster) -> Dashboard {
+        let mut process = cluster.command(&["dashboard", "--port", "0"]).spawn().unwrap();
         let links = BufReader::new(process.stdout.take().unwrap());
         let mut dashboard = Dashboard { process, links, link: String::new() };
         dashboard.read_link();

@@ -1,6 +1,6 @@
 //! Tests the short forms of commands, names of clusters, completion, and output on terminals and closed streams.
 
-use crate::cluster::{Cluster, CommandResult, THIS_BUILD, TIMEOUT, build, finish, wait_until};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, this_build, wait_until};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl User {
         let cluster = Cluster::shared();
         let home = cluster.scratch();
         std::fs::create_dir(home.path().join("bin")).unwrap();
-        std::os::unix::fs::symlink(THIS_BUILD, home.path().join("bin/dfs-cli")).unwrap();
+        std::os::unix::fs::symlink(this_build(), home.path().join("bin/dfs-cli")).unwrap();
         User { home, cluster }
     }
 
@@ -97,6 +97,9 @@ fn the_last_argument_is_the_target_and_a_slash_makes_it_a_directory() {
         fails 2 'not a directory' dfs-cli get short/a short/b typo
 
         dfs-cli mv short/a short/b short/moved/; dfs-cli mv short/renamed short/moved; dfs-cli mv short/moved short/m
+        for line in 'dfs:short/m/a a' 'short/m/a dfs:short/a' 'short/m/a .'; do fails 2 'this machine' dfs-cli mv $line; done
+        fails 2 dfs:PATH dfs-cli cp short/m/a .; fails 2 dfs:PATH dfs-cli cp short/m/a ./
+        is 'would delete short/m/a' dfs-cli rm short/m/a --dry-run; [[ $(dfs-cli rm -r short/m --dry-run) == *short/m/b* ]]
         is 'a b renamed' dfs-cli ls short/m; dfs-cli verify short/m; is 3 dfs-cli replication short/m
         [[ $(dfs-cli stat short/m) == *'3 files, 0 directories'* && $(dfs-cli stat / --json) == *'"directory"'* ]]
         [[ $(dfs-cli stat short/m/a) != *storage-* && $(dfs-cli stat short/m/a --chunks) == *storage-* ]]
@@ -146,6 +149,8 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         }
         is 'named/a\ b/ named/x' tab 'get --cluster prod named/'; is named/x tab 'cat prod:named/x'
         is prod tab 'status --cluster pr'; is undelete tab 'undel'; is bin/ tab 'put bi'; is '' tab 'cat named/'
+        is named/ tab 'put x prod:name'; is bin/ tab 'get prod:named/x bi'
+        fails 3 'dfs:prdo:x' dfs-cli put x prdo:x --cluster prod; fails 3 prdo dfs-cli mkdir prdo:a --cluster prod
         dfs-cli cluster forget prod; fails 3 'no cluster has the name' dfs-cli ls --cluster prod
         fails 2 metadata dfs-cli cluster up -m 2 --cluster new; [[ $(dfs-cli cluster list) == 'no cluster has'* ]]"#,
     );

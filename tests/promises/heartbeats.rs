@@ -1,6 +1,6 @@
 //! Tests the heartbeats of many storage nodes, and measures what they and a dashboard cost the metadata leader.
 
-use crate::cluster::{Cluster, CommandResult, THIS_BUILD, build};
+use crate::cluster::Cluster;
 use crate::dashboard::Dashboard;
 use crate::metrics::{metrics, value};
 use crate::peer::{TestPeer, destination};
@@ -80,11 +80,7 @@ async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
 async fn a_thousand_nodes_stay_alive() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-    let (cluster, world) = (Cluster::empty(), World::production("nodes"));
-    let program = std::env::var("DFS_CLI").unwrap_or(THIS_BUILD.to_owned());
-    let mut up = build(&program);
-    up.args(["cluster", "up", "-d", "-s", "1", "--dir"]).arg(cluster.path());
-    CommandResult::run(up).succeeds();
+    let (cluster, world) = (Cluster::start(3, 1), World::production("nodes"));
     let peers: Vec<_> =
         (2..=NODES).map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number)).collect();
     let leader = destination(&cluster, &cluster.leader());
@@ -101,7 +97,7 @@ async fn a_thousand_nodes_stay_alive() {
     println!("the leader used {:.1} % of a core", load().await);
 
     cluster.put("file", b"");
-    let mut dashboard = Dashboard::of_build(&program, &cluster);
+    let mut dashboard = Dashboard::start(&cluster);
     let session = dashboard.enter();
     // Browsers have every page open, and ask as often as the script does.
     let browsers = async {

@@ -64,7 +64,7 @@ fn a_download_resumes_after_a_hole() {
     // The limit on the size of files ends the first download in the second chunk.
     let mut limited = crate::cluster::build("bash");
     let script = r#"trap '' XFSZ; ulimit -f 9000; exec "$0" download -n resumed-hole -o "$1""#;
-    limited.args(["-c", script, crate::cluster::THIS_BUILD]).arg(&copy).env("DFS_CLUSTER", cluster.path());
+    limited.args(["-c", script, crate::cluster::this_build()]).arg(&copy).env("DFS_CLUSTER", cluster.path());
     assert!(!limited.output().unwrap().status.success());
     let resumed = cluster.json(&["download", "-n", "resumed-hole", "-o", copy.to_str().unwrap()]);
     assert_eq!(resumed["resumed_bytes"], 8 * MIB + MIB / 2);

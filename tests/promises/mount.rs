@@ -24,7 +24,7 @@ mod semantics;
 mod sharing;
 mod write_back;
 
-use crate::cluster::{Cluster, CommandResult, THIS_BUILD, TIMEOUT, build, finish, signal, wait_until};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, signal, this_build, wait_until};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
@@ -129,7 +129,7 @@ impl Mounted {
         command.arg("-c").arg(format!("{CHECKS}cd \"$ROOT\"\n{script}"));
         command.env("ROOT", &self.root).env("LOCAL", self.local.path()).env("HOME", self.local.path());
         command
-            .envs([("DFS", THIS_BUILD), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
+            .envs([("DFS", this_build()), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
             .env("DFS_CLUSTER", self.cluster.path());
         command
     }

@@ -1,6 +1,6 @@
 //! Tests that the documents about setting up and upgrading a cluster are right.
 
-use crate::cluster::{Cluster, CommandResult, THIS_BUILD, build, bytes, executable};
+use crate::cluster::{Cluster, CommandResult, build, bytes, executable, this_build};
 
 #[test]
 fn nodes_and_clients_run_with_the_example_settings() {
@@ -54,8 +54,8 @@ fn a_cluster_is_upgraded_node_by_node_and_goes_back() {
     let nodes = ["metadata-1", "metadata-2", "metadata-3", "storage-1", "storage-2", "storage-3"];
     let back = nodes.into_iter().rev().map(|node| (previous, node));
     let mut files = 0;
-    for (program, node) in nodes.into_iter().map(|node| (THIS_BUILD, node)).chain(back) {
-        for (writer, reader) in [(previous, THIS_BUILD), (THIS_BUILD, previous)] {
+    for (program, node) in nodes.into_iter().map(|node| (this_build(), node)).chain(back) {
+        for (writer, reader) in [(previous, this_build()), (this_build(), previous)] {
             std::fs::write(scratch.path().join("source"), bytes(100_000, files)).unwrap();
             run(writer, &["upload", "-f", "source", "-n", &files.to_string(), "--chunk-size", "64KiB"]);
             run(reader, &["download", "-n", &files.to_string(), "--verify-only"]);

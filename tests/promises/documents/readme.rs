@@ -4,7 +4,7 @@
 //! runs the simulator's commands, and `.ci/run` must contain the other `cargo` commands.
 
 use super::{lines, root};
-use crate::cluster::{Cluster, CommandResult, THIS_BUILD, TIMEOUT, build, bytes, finish, signal, wait_until};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until};
 use crate::mount::is_skipped;
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -46,7 +46,7 @@ impl User {
             fs::write(path.join(name), bytes(length, 34)).unwrap();
         }
         fs::create_dir(path.join("bin")).unwrap();
-        std::os::unix::fs::symlink(THIS_BUILD, path.join("bin/dfs-cli")).unwrap();
+        std::os::unix::fs::symlink(this_build(), path.join("bin/dfs-cli")).unwrap();
         User { home }
     }
 

@@ -294,7 +294,7 @@ impl Subject<'_> {
             | Subject::Commit(Commit { target: CommitTarget::Path(path, _), .. })
             | Subject::NewName(path)
             | Subject::Move { to: path, .. } => path.name.clone(),
-            Subject::Upload(UploadTarget::Inode(inode))
+            Subject::Upload(UploadTarget::Inode(inode) | UploadTarget::Nameless(inode))
             | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => FileName::of_nameless(*inode),
             Subject::Commit(_) | Subject::Cluster | Subject::File(_) => FileName::of_nameless(InodeId(0)),
         }

@@ -98,6 +98,9 @@ pub const RESERVED_RANGES_MAX: usize = 32;
 /// Maximum number of chunk groups beyond the highest reported chunk for which an upload can request storage nodes. This
 /// limits the number of unused groups that a commit has to delete.
 pub const GROUPS_AHEAD_MAX: u32 = 256;
+/// Maximum size in bytes of the chunks that have storage nodes and are not reported yet, in all open uploads of one user. Quotas
+/// do not see these chunks. Administrators have no limit.
+pub const UNREPORTED_BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of open uploads of one file name that are listed and can be resumed. If there are more, the oldest
 /// are left out. They can still be committed.
 pub const OPEN_UPLOADS_PER_NAME_MAX: usize = 256;

@@ -7,6 +7,7 @@
 
 use crate::id::{Epoch, NodeId};
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
+use crate::model::QuotaExcess;
 use crate::quorum::DomainShortage;
 use crate::range::FileSpan;
 use crate::settings::InvalidSettings;
@@ -276,6 +277,22 @@ pub enum Refusal {
     /// The cluster has too many sessions, the session too many files, or the file too many locks.
     #[error("there are too many locks")]
     TooManyLocks,
+    /// The request would raise the usage of a directory above its quota.
+    #[error("{0}")]
+    QuotaExceeded(Box<QuotaExcess>),
+    /// Files were deleted or overwritten below a quota faster than their space is freed. Uploads can continue after
+    /// [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
+    #[error("deleted and overwritten files take more than twice the quota, and their space is not freed yet")]
+    TrashFull,
+    /// The user has storage nodes for too many bytes that are not reported or committed yet.
+    #[error("this user has too many unfinished uploads")]
+    TooManyUploads,
+    /// The names or the blobs of a file would be below different marked directories. Copy the bytes instead.
+    #[error("source and target have different grants or quotas, so they cannot share a file")]
+    CrossesMark,
+    /// Only a directory can have a quota.
+    #[error("this is not a directory")]
+    NotDirectory,
 }
 
 impl Refusal {
@@ -297,6 +314,7 @@ impl Refusal {
                 | Refusal::StoreFull
                 | Refusal::StoreFailed
                 | Refusal::Internal
+                | Refusal::TrashFull
         )
     }
 }

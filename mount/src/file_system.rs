@@ -303,8 +303,9 @@ impl FileSystem {
         owner: FileOwner,
         flags: i32,
     ) -> Result<(Entry, Opened), Errno> {
-        let attributes = self.begin_creation(&*self.inode(directory).await?, FileType::Regular, mode, owner);
-        let file = self.volume.create_nameless(attributes, flags).await?;
+        let parent = self.inode(directory).await?;
+        let attributes = self.begin_creation(&parent, FileType::Regular, mode, owner);
+        let file = self.volume.create_nameless(&parent, attributes, flags).await?;
         Ok((self.entry(&file.inode), self.opened(file)))
     }
 

@@ -92,7 +92,7 @@ pub struct InodeState {
     pub touched: Option<FileTime>,
     /// What stat(2) shows as the number of links.
     pub links: u32,
-    /// The directory that contains this directory.
+    /// The directory that contains this directory, or in which this new file was created.
     pub parent: InodeId,
     /// True if the cluster did not have the inode at the last request.
     pub is_gone: bool,

@@ -101,7 +101,7 @@ impl Namespace {
         let present = match &commit.target {
             CommitTarget::Path(path, _) => self.stat(&FileTarget::Path(path.clone())).ok(),
             CommitTarget::Inode(inode) => Some(self.stat(&FileTarget::Inode(*inode))?),
-            CommitTarget::Nameless(_) => return Err(Refusal::UnknownMethod),
+            CommitTarget::Nameless(..) => return Err(Refusal::UnknownMethod),
         };
         match (commit.expect, present.as_ref().map(FileInfo::revision)) {
             (Expect::Absent, Some(_)) => return Err(Refusal::NameExists),

@@ -1,6 +1,7 @@
 //! Blobs and the copies of their chunks. Nothing here knows names or files.
 
 pub mod allocation;
+pub mod charge;
 pub mod completion;
 pub mod freed;
 pub mod generation;

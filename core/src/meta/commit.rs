@@ -1,5 +1,6 @@
 //! How files get their bytes: uploads, and the commit.
 
+pub mod admission;
 pub mod change;
 pub mod checked;
 pub mod new_content;

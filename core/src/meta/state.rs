@@ -2,6 +2,8 @@
 
 pub mod tables;
 mod transaction;
+mod usage_changes;
 
 pub use tables::*;
 pub use transaction::Transaction;
+pub use usage_changes::UsageChanges;

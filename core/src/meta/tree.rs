@@ -8,6 +8,7 @@ pub mod level;
 pub mod link;
 pub mod listing;
 pub mod path;
+pub mod quota;
 pub mod removal;
 pub mod rename;
 pub mod replication;

@@ -67,8 +67,9 @@ pub enum CommitTarget {
     Path(FilePath, NewInode),
     /// This file, under whatever names it has by then, or in the trash.
     Inode(InodeId),
-    /// A new inode without a name. It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS).
-    Nameless(NewInode),
+    /// A new inode without a name. It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It has the rights and
+    /// the quotas of this directory, which may be in the trash. If the directory is gone, it has those of the root.
+    Nameless(InodeId, NewInode),
 }
 
 /// The properties of a file that a commit creates.

@@ -18,6 +18,8 @@ pub enum UploadTarget {
     Append(FilePath),
     /// This file.
     Inode(InodeId),
+    /// A new file without a name, as in [`CommitTarget::Nameless`](super::CommitTarget::Nameless).
+    Nameless(InodeId),
 }
 
 /// Reports chunks of one group that became durable in the same epoch.

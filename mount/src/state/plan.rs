@@ -1,7 +1,7 @@
 //! Decides which commit stores the pending changes of a file, and what its result or refusal means.
 
 use super::{InodeState, NewFile, PendingChanges, StoredEntry};
-use dfs_client::{FileInfo, FileName, FilePath, InodeId};
+use dfs_client::FileInfo;
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode,
@@ -23,7 +23,7 @@ impl InodeState {
         let new = NewInode { id: is_reserved.then_some(self.id), ..self.shown_attributes().into() };
         match path {
             Some(path) => whole(CommitTarget::Path(path.clone(), new), Expect::Absent),
-            None => whole(CommitTarget::Nameless(new), Expect::Any),
+            None => whole(CommitTarget::Nameless(self.parent, new), Expect::Any),
         }
     }
 
@@ -43,13 +43,11 @@ impl InodeState {
         }
     }
 
-    /// Returns what uploads for this file are meant for. A file that has lost its name before it was stored counts as one in
-    /// the directory `root`.
-    pub fn upload_target(&self, root: InodeId) -> UploadTarget {
+    /// Returns what uploads for this file are meant for.
+    pub fn upload_target(&self) -> UploadTarget {
         match &self.stored {
-            StoredEntry::NewFile(NewFile { path, .. }) => UploadTarget::Replace(
-                path.clone().unwrap_or_else(|| FilePath::in_directory(root, FileName::of_nameless(self.id))),
-            ),
+            StoredEntry::NewFile(NewFile { path: Some(path), .. }) => UploadTarget::Replace(path.clone()),
+            StoredEntry::NewFile(_) => UploadTarget::Nameless(self.parent),
             StoredEntry::File(_) | StoredEntry::Directory => UploadTarget::Inode(self.id),
         }
     }

@@ -87,7 +87,7 @@ fn each_kind_of_change_has_its_commit() {
     let plan = |state: &InodeState| {
         let commit = state.plan_commit();
         match commit.target {
-            CommitTarget::Nameless(_) => None,
+            CommitTarget::Nameless(..) => None,
             CommitTarget::Path(_, new) => Some((new.id, commit.mode, commit.expect)),
             CommitTarget::Inode(id) => Some((Some(id), commit.mode, commit.expect)),
         }

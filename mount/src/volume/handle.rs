@@ -122,6 +122,7 @@ impl Volume {
         let new = NewFile { path: Some(name.path()?), is_exclusive, is_readable, is_reserved: true };
         let (id, now) = (self.reserve_id().await?, Instant::now());
         let mut state = InodeState::new(id, StoredEntry::NewFile(new), attributes, now);
+        state.parent = parent.id;
         if flags & O_TRUNC != 0 {
             state.handle_truncate(0, attributes.modified);
         }
@@ -132,11 +133,16 @@ impl Volume {
     }
 
     /// Creates a file without a name: `O_TMPFILE`. The cluster gets it when it is linked, or when memory runs short.
-    pub async fn create_nameless(&self, attributes: FileAttributes, flags: i32) -> Result<OpenFile, Errno> {
+    pub async fn create_nameless(
+        &self,
+        parent: &Inode,
+        attributes: FileAttributes,
+        flags: i32,
+    ) -> Result<OpenFile, Errno> {
         let new = NewFile { path: None, is_exclusive: false, is_readable: false, is_reserved: true };
         let mut state =
             InodeState::new(self.reserve_id().await?, StoredEntry::NewFile(new), attributes, Instant::now());
-        state.links = 0;
+        (state.links, state.parent) = (0, parent.id);
         Ok(OpenFile::new(&self.live.create(state), flags))
     }
 

@@ -89,8 +89,8 @@ impl Volume {
             return Ok(false);
         }
         let settings = self.client.admin().settings().await?;
-        let target = match inode.state.lock().upload_target(self.live.root) {
-            UploadTarget::Inode(file) => file,
+        let target = match inode.state.lock().upload_target() {
+            UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
             UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
         };
         let copies = self.client.tree().replication(FileTarget::Inode(target)).await?.copies;

@@ -128,7 +128,7 @@ impl Volume {
     }
 
     async fn stage(&self, inode: &Inode, source: PartSource, parallel: usize) -> Result<StagedUpload, StoreError> {
-        let target = inode.state.lock().upload_target(self.live.root);
+        let target = inode.state.lock().upload_target();
         let request = StageRequest { parallel, ..StageRequest::new(target) };
         self.unless_full(inode, Box::pin(self.client.stage(source, request))).await
     }

@@ -56,7 +56,7 @@ fn check_claims(tables: &StateTables) -> Result<u64, String> {
             return Err(format!("session {session} claims {files} files, and counts {}", record.files));
         }
     }
-    let mut held = tables.inodes.iter().filter(|(_, record)| record.place == InodePlace::Held);
+    let mut held = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
     match held.find(|(inode, _)| !tables.claims.contains_key(inode)) {
         Some((inode, _)) => Err(format!("file {inode} is held, and no session claims it")),
         None => Ok(claims.len() as u64),
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_held_file_is_claimed() {
-        let holds = |inode| fails(|state| state.inode_mut(inode).place = InodePlace::Held);
+        let holds = |inode| fails(|state| state.inode_mut(inode).place = InodePlace::Held(Default::default()));
         assert!(!holds(FILE) && holds(DELETED));
     }
 }

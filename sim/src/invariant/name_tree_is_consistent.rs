@@ -121,7 +121,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         let target = if record.directory().is_some() { EntryTarget::Directory } else { EntryTarget::File }(*inode);
         let has_place = match &record.place {
             InodePlace::Root => target == EntryTarget::Directory(InodeId::ROOT),
-            InodePlace::Held => record.directory().is_none(),
+            InodePlace::Held(_) => record.directory().is_none(),
             InodePlace::Linked { .. } => *inode != InodeId::ROOT,
             InodePlace::Trash(key) => *inode != InodeId::ROOT && item(key) == Some(TrashItem::Entry(target)),
         };

@@ -1,6 +1,6 @@
 //! Assigns storage nodes to the groups of an open blob. Repeating a command has no further effect.
 
-use super::report;
+use super::{charge, report};
 use crate::id::{BlobId, BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, UploadNonce};
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, PlacedNode};
@@ -99,6 +99,7 @@ pub fn allocate(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Alloca
         }
     };
     let allocation = allocation(&tx.state, (request.blob, &record), request.group, &group)?;
+    charge::update(tx, &open, record.chunk_size)?;
     tx.put(BLOBS, request.blob, &BlobRecord { state: BlobState::Open(open), ..record });
     Ok(allocation)
 }

@@ -7,6 +7,7 @@
 //! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
 //! does not accept them.
 
+use super::charge;
 use super::generation::StoreGenerations;
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
@@ -196,6 +197,8 @@ pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result
         return Err(Refusal::Malformed.into());
     }
     tx.reporter(*reporter, *incarnation)?;
+    // The chunks are stored already. Their upload is refused at its next request.
+    tx.usage.is_exempt = true;
     reports.iter().try_for_each(|report| take_late(tx, *reporter, report))
 }
 
@@ -222,7 +225,8 @@ fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) ->
     };
     if taken.is_ok() {
         tx.put_group(report.chunk.blob.number, report.chunk.index.group(), &group, record.copies())?;
-        if matches!(record.state, BlobState::Open(_)) {
+        if let BlobState::Open(open) = &record.state {
+            charge::update(tx, open, record.chunk_size)?;
             note_spread(tx, &group, record.copies())?;
             tx.put(BLOBS, report.chunk.blob.number, &record);
         }

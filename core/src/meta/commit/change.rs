@@ -7,8 +7,10 @@ use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{description, inodes, reservation, trash, version};
-use crate::meta::record::{EntryTarget, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord};
+use crate::meta::inode::{description, inodes, mark, quota, reservation, trash, version};
+use crate::meta::record::{
+    Amount, EntryTarget, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
+};
 use crate::meta::state::{BLOBS, INODES, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{entries, path, removal, replication};
@@ -42,7 +44,10 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
             check_expected(commit.expect, Some((id, &record)))?;
             edit(tx, content, (id, name, record))
         }
-        CommitTarget::Nameless(new) => create(tx, content, new, None),
+        CommitTarget::Nameless(directory, new) => {
+            let (directory, _) = inodes::directory_or_root(&tx.state, *directory)?;
+            create(tx, content, new, directory, None)
+        }
         CommitTarget::Path(path, new) => {
             let (directory, present) = path::occupant(&tx.state, path)?;
             let present = present.map(|id| inodes::referred(&tx.state, id).map(|record| (id, record))).transpose()?;
@@ -51,7 +56,7 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
                 Some((id, record)) if commit.mode == CommitMode::Append => {
                     edit(tx, content, (id, path.name.clone(), record))
                 }
-                _ => create(tx, content, new, Some(NewName { path, directory, replaced: present.map(|(id, _)| id) })),
+                _ => create(tx, content, new, directory, Some(NewName { path, replaced: present.map(|(id, _)| id) })),
             }
         }
     }
@@ -82,7 +87,7 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
     let fits_target = match target {
         CommitTarget::Path(_, new) => can_be(new),
         CommitTarget::Inode(_) => expect != Expect::Absent,
-        CommitTarget::Nameless(new) => can_be(new) && !matches!(expect, Expect::Revision(_)),
+        CommitTarget::Nameless(_, new) => can_be(new) && !matches!(expect, Expect::Revision(_)),
     };
     if fits_mode && fits_target { Ok(()) } else { Err(Refusal::InconsistentCommit) }
 }
@@ -114,43 +119,65 @@ fn edit(
     let is_overwritten = commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);
     let body = version::set(tx, id, Some(&old), (version, *redundancy), is_overwritten)?;
     let previous = Some(Revision { inode: id, commit: current.commit });
+    let before = current.totals();
     let mut record = InodeRecord { attributes: commit.attributes.apply(old.attributes), body, ..old };
     if commit.mode != CommitMode::Merge {
         record.touch(tx.request.time);
     }
     inodes::put(tx, id, &record)?;
+    if commit.mode == CommitMode::Merge && record.version().is_some_and(|after| only_tidies(before, after.totals())) {
+        tx.usage.is_exempt = true;
+    } else if record.stored_bytes() > before.stored_bytes {
+        check_nameless(tx, id, &record)?;
+    }
     Ok(Committed { file: description::file(id, name, record)?, previous, crowded })
+}
+
+/// Returns true if a merge may exceed quotas. It stores bytes a second time until their old blobs are unused. But a client
+/// chooses the bytes, so it must not add data, nor store more than twice the data.
+fn only_tidies(before: ExtentTotals, after: ExtentTotals) -> bool {
+    after.data_bytes <= before.data_bytes && after.stored_bytes <= after.data_bytes.saturating_mul(2)
+}
+
+/// Fails if a file is in the trash, and would not fit into its quotas. The trash does not count against them, so a file could
+/// otherwise grow there without a limit.
+fn check_nameless(tx: &mut Transaction<'_>, id: InodeId, file: &InodeRecord) -> Result<(), MetadataError> {
+    if !matches!(file.place, InodePlace::Trash(_)) {
+        return Ok(());
+    }
+    // This gives back the reservation of the upload.
+    quota::settle(tx)?;
+    let marked = mark::of_inode(&tx.state, id, file)?;
+    quota::check_room(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
 }
 
 /// The name that a new file gets.
 #[derive(Clone, Copy)]
 struct NewName<'c> {
     path: &'c FilePath,
-    /// The last directory on the path that exists.
-    directory: InodeId,
     /// The file that has the name.
     replaced: Option<InodeId>,
 }
 
-/// Creates a file.
+/// Creates a file. `directory` is the last one on its path that exists, or the one that a file without a name belongs to.
 fn create(
     tx: &mut Transaction<'_>,
     content: NewContent<'_>,
     new: &NewInode,
+    directory: InodeId,
     name: Option<NewName<'_>>,
 ) -> Result<Committed, MetadataError> {
     let (commit, base) = (content.commit, content.base(tx)?);
-    let redundancy = Redundancy::Copies(copies(tx, &content, base.as_ref(), new, name.as_ref())?);
+    let redundancy = Redundancy::Copies(copies(tx, &content, base.as_ref(), new, directory, name.as_ref())?);
     let id = reservation::use_id(tx, new.id)?;
     let NewVersion { version, crowded } = content.replace(tx, (id, redundancy), base.as_ref())?;
     let (mut attributes, target) = (commit.attributes.apply(new.attributes), EntryTarget::File(id));
     let place = match name {
-        None => InodePlace::Trash(trash::add(
-            tx,
-            Retention::Brief,
-            &TrashRecord { item: TrashItem::Entry(target), origin: None },
-        )),
-        Some(NewName { path, directory, replaced }) => {
+        None => {
+            let marked = mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?)?;
+            InodePlace::Trash(trash::add(tx, Retention::Brief, &TrashRecord::new(TrashItem::Entry(target), marked)))
+        }
+        Some(NewName { path, replaced }) => {
             if let Some(replaced) = replaced {
                 let link = Link { directory, component: path.name.base().into() };
                 let old =
@@ -174,6 +201,7 @@ fn create(
     let body = version::set(tx, id, None, (version, redundancy), false)?;
     let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body };
     inodes::put(tx, id, &record)?;
+    check_nameless(tx, id, &record)?;
     let name = name.map_or_else(|| FileName::of_nameless(id), |name| name.path.name.clone());
     Ok(Committed { file: description::file(id, name, record)?, previous: None, crowded })
 }
@@ -184,9 +212,10 @@ fn copies(
     content: &NewContent<'_>,
     base: Option<&FoundVersion>,
     new: &NewInode,
+    directory: InodeId,
     name: Option<&NewName<'_>>,
 ) -> Result<u8, MetadataError> {
-    let inherited = || replication::inherited(&tx.state, name.map_or(InodeId::ROOT, |name| name.directory));
+    let inherited = || replication::inherited(&tx.state, directory);
     let (uploaded, copied) = (content.uploaded_copies(), base.map(|base| base.redundancy.copies()));
     // The number of an open upload was checked when it was opened. That of a small one comes from the client.
     let is_checked =

@@ -7,9 +7,9 @@ use super::upload;
 use super::upload::UploadRecords;
 use crate::id::{BlobNumber, GroupIndex, UploadNonce};
 use crate::limit::{LOCATE_PAGE_MAX, RESUME_CANDIDATES_MAX};
-use crate::meta::blob::allocation;
 use crate::meta::blob::allocation::Allocation;
 use crate::meta::blob::generation::StoreGenerations;
+use crate::meta::blob::{allocation, charge};
 use crate::meta::record::{BlobRecord, BlobState, OpenBlob, UploadRecord};
 use crate::meta::state::{BLOBS, GROUPS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateReader};
@@ -70,11 +70,11 @@ pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<Foun
         UploadMatch::Fits(found) => *found,
     };
     let (answer, UploadRecords { upload, blob, open }) = (resumed(&found), found);
-    tx.delete(UPLOADS, open.nonce);
+    charge::take(tx, open.nonce)?;
     let upload = UploadRecord { user: tx.request.user.clone(), source_time: Some(request.source_time), ..upload };
-    tx.put(UPLOADS, request.nonce, &upload);
-    let state = BlobState::Open(OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open });
-    tx.put(BLOBS, upload.blob, &BlobRecord { state, ..blob });
+    let (number, open) = (upload.blob, OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open });
+    charge::put(tx, upload, &open, blob.chunk_size)?;
+    tx.put(BLOBS, number, &BlobRecord { state: BlobState::Open(open), ..blob });
     Ok(answer)
 }
 

@@ -11,6 +11,7 @@
 //! If a commit is refused because the time is over or a copy is lost, this is so for ever. Then no other try of it can succeed,
 //! and the client may upload the bytes in the usual way.
 
+use super::admission::ChargedTarget;
 use super::upload;
 use crate::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
 use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
@@ -121,6 +122,7 @@ fn group(
 /// Fails if a commit to the target would fail now.
 pub fn preparation_state(view: &dyn StateReader, request: &PrepareBlob) -> Result<(u8, WriteQuorum), MetadataError> {
     let replication = upload::copies(view, &request.target, request.replication)?;
+    ChargedTarget::find(view, &request.target)?.admit(view, request.size.into())?;
     Ok((replication, query::quorum(view, replication)?))
 }
 

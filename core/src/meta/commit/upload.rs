@@ -1,16 +1,19 @@
 //! Opens and ends uploads. Each name has a list of its open uploads, newest first.
 
+use super::admission::ChargedTarget;
 use crate::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
 use crate::limit::OPEN_UPLOADS_PER_NAME_MAX;
-use crate::meta::blob::allocation;
 use crate::meta::blob::allocation::{Allocation, PlacementNeed};
+use crate::meta::blob::{allocation, charge, freed};
 use crate::meta::cluster::query;
 use crate::meta::inode::{description, inodes};
-use crate::meta::record::{BlobRecord, BlobState, GroupRecord, InodeBody, InodeRecord, OpenBlob, UploadRecord};
+use crate::meta::record::{
+    BlobRecord, BlobState, GroupRecord, InodeBody, InodeRecord, OpenBlob, UploadCharge, UploadRecord,
+};
 use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{path, replication};
-use crate::model::{FileType, UploadTarget};
+use crate::model::{AbortUpload, FileType, UploadTarget};
 use crate::name::{FileName, InvalidName, NameBytes};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
@@ -67,6 +70,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         return Ok(created);
     }
     let replication = copies(&tx.state, &command.target, command.replication)?;
+    let charged = ChargedTarget::find(&tx.state, &command.target)?;
+    charged.admit(&tx.state, size_hint.unwrap_or(0))?;
     // The target may have got fewer copies since the leader chose the nodes.
     let nodes =
         if command.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
@@ -83,7 +88,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         losses: tx.counters.losses,
     };
     let redundancy = Redundancy::Copies(replication);
-    tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open) });
+    tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open.clone()) });
     if let Some(nodes) = placed {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
@@ -91,8 +96,10 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     blobs.insert(0, blob);
     blobs.truncate(OPEN_UPLOADS_PER_NAME_MAX);
     tx.put(OPEN_UPLOADS, NameBytes::from(&name), &blobs);
-    let record = UploadRecord { blob, user: tx.request.user.clone(), name, size_hint, source_time };
-    tx.put(UPLOADS, nonce, &record);
+    let (user, charge) = (tx.request.user.clone(), UploadCharge { credit: charged.credit, ..UploadCharge::default() });
+    let record = UploadRecord { blob, user, name, size_hint, source_time, marked: charged.marked, charge };
+    charge::put(tx, record, &open, chunk_size)?;
+    charge::check_unreported(tx)?;
     tx.counters.open_uploads += 1;
     Ok(created(&tx.state, nonce)?.ok_or_else(|| UPLOADS.damaged(nonce))?)
 }
@@ -136,6 +143,7 @@ pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) 
     };
     let default = match target {
         UploadTarget::Inode(id) => of_file(*id)?,
+        UploadTarget::Nameless(id) => replication::inherited(view, inodes::directory_or_root(view, *id)?.0)?,
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
             match (target, path::occupant(view, path)?) {
                 (UploadTarget::Create(_), (_, Some(_))) => return Err(Refusal::NameExists.into()),
@@ -150,22 +158,37 @@ pub fn copies(view: &dyn StateReader, target: &UploadTarget, asked: Option<u8>) 
 /// Returns the whole name that the target of an upload has now.
 pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileName, MetadataError> {
     let name_of = |id| description::name_of(view, id, &inodes::referred(view, id)?);
+    let below = |start, name: &FileName| match start {
+        InodeId::ROOT => Ok(name.clone()),
+        start => name_of(start)?.join(name.as_bytes()).map_err(|invalid| match invalid {
+            InvalidName::TooDeep => MetadataError::from(Refusal::TooDeep),
+            _ => Refusal::NameTooLong.into(),
+        }),
+    };
     match target {
         UploadTarget::Inode(id) => Ok(name_of(*id)?),
-        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => match path.start {
-            InodeId::ROOT => Ok(path.name.clone()),
-            start => name_of(start)?.join(path.name.as_bytes()).map_err(|invalid| match invalid {
-                InvalidName::TooDeep => Refusal::TooDeep.into(),
-                _ => Refusal::NameTooLong.into(),
-            }),
-        },
+        UploadTarget::Nameless(id) => below(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id)),
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
+            below(path.start, &path.name)
+        }
     }
+}
+
+/// Gives up an open upload. Returns false if it is not open.
+pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, MetadataError> {
+    let Some(record) = tx.get(BLOBS, request.blob)? else { return Ok(false) };
+    let BlobState::Open(open) = &record.state else { return Ok(false) };
+    if request.nonce.is_some_and(|nonce| nonce != open.nonce) {
+        return Ok(false);
+    }
+    close(tx, open.nonce)?;
+    freed::free(tx, freed::uploaded_so_far(request.blob, &record, open))?;
+    Ok(true)
 }
 
 /// Ends an open upload: it can no longer be found by its nonce or its name. The caller changes the record of its blob.
 pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
-    let UploadRecord { blob, name, .. } = UPLOADS.referred(&tx.state, nonce)?;
-    tx.delete(UPLOADS, nonce);
+    let UploadRecord { blob, name, .. } = charge::take(tx, nonce)?;
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
     let mut blobs = of_name(&tx.state, &name)?;
     blobs.retain(|listed| *listed != blob);

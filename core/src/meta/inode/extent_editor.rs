@@ -7,8 +7,8 @@ use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::{COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
 use crate::meta::blob::uses;
 use crate::meta::record::{
-    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, Retention, TrashItem, TrashRecord, VersionId,
-    VersionLayout, VersionRecord,
+    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Retention, TrashItem,
+    TrashRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::{BLOBS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction};
 use crate::meta::table::MetadataError;
@@ -130,7 +130,8 @@ impl ExtentEditor {
         self.write_shares(tx, wanted)?;
         if let Some(before) = self.before {
             let id = ChangeId { inode: self.version.inode, before, commit: Reverse(self.commit) };
-            let trash = trash::add(tx, Retention::Brief, &TrashRecord { item: TrashItem::Change(id), origin: None });
+            let item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
+            let trash = trash::add(tx, Retention::Brief, &item);
             let ranges = self.displaced_in.into_iter().collect();
             tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash });
         }

@@ -1,6 +1,7 @@
 //! Keeps a file without a name for as long as a session claims it, whatever its item of the trash says.
 
 use super::trash::{self, RemovalGrace};
+use super::{inodes, mark};
 use crate::id::{InodeId, SessionId};
 use crate::limit::PURGE_DELAY_MS;
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord};
@@ -37,7 +38,7 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
     tx.delete(CLAIMS, inode);
     let Some(file) = INODES.get(&tx.state, inode)?.filter(|file| file.version().is_some()) else { return Ok(()) };
     let needs_item = match file.place {
-        InodePlace::Held => true,
+        InodePlace::Held(_) => true,
         InodePlace::Trash(TrashKey { retention: Retention::Expired, .. }) => false,
         InodePlace::Trash(key) => {
             RemovalGrace::read(&tx.state, tx.counters.time)?.left(key) < Duration::from_millis(PURGE_DELAY_MS)
@@ -45,10 +46,10 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
         InodePlace::Root | InodePlace::Linked { .. } => false,
     };
     if needs_item {
-        let item = TrashRecord { item: TrashItem::Entry(EntryTarget::File(inode)), origin: None };
+        let item =
+            TrashRecord::new(TrashItem::Entry(EntryTarget::File(inode)), mark::of_inode(&tx.state, inode, &file)?);
         let place = InodePlace::Trash(trash::add(tx, Retention::Purged, &item));
-        // The totals do not change: the file had no name before.
-        tx.put(INODES, inode, &InodeRecord { place, ..file });
+        inodes::put(tx, inode, &InodeRecord { place, ..file })?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
-//! Reads and writes inodes, and keeps the totals of the cluster up to date.
+//! Reads and writes inodes, and keeps the totals of the cluster and the sums of usage up to date.
 
-use super::hold;
+use super::{hold, usage};
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{INODES, Transaction};
@@ -24,6 +24,14 @@ pub fn referred_directory(view: &dyn StateReader, id: InodeId) -> Result<(InodeR
     let record = referred(view, id)?;
     let state = record.directory().ok_or_else(|| INODES.damaged(id))?;
     Ok((record, state))
+}
+
+/// Returns the directory in which a file without a name is created: this one, also in the trash, or else the root.
+pub fn directory_or_root(view: &dyn StateReader, id: InodeId) -> Result<(InodeId, InodeRecord), StateError> {
+    match get(view, id)?.filter(|record| record.directory().is_some()) {
+        Some(record) => Ok((id, record)),
+        None => Ok((InodeId::ROOT, referred(view, InodeId::ROOT)?)),
+    }
 }
 
 /// Returns an inode that requests can use: one with a name, or a file in the trash that has not expired or is held. `now` is the
@@ -51,24 +59,24 @@ pub fn new_directory(place: InodePlace, attributes: FileAttributes, now: FileTim
 
 /// Writes an inode. No inode may be written in another way.
 pub fn put(tx: &mut Transaction<'_>, id: InodeId, record: &InodeRecord) -> Result<(), StateError> {
-    if record.version().is_some() {
-        uncount(tx, id)?;
-        count(&mut tx.counters, record, u64::wrapping_add);
-    }
+    recount(tx, id, Some(record))?;
     tx.put(INODES, id, record);
     Ok(())
 }
 
 /// Deletes an inode. The caller has removed its names and its extents.
 pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
-    uncount(tx, id)?;
+    recount(tx, id, None)?;
     tx.delete(INODES, id);
     Ok(())
 }
 
-fn uncount(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
-    INODES.get(&tx.state, id)?.inspect(|old| count(&mut tx.counters, old, u64::wrapping_sub));
-    Ok(())
+/// Counts `new` instead of the stored record.
+fn recount(tx: &mut Transaction<'_>, id: InodeId, new: Option<&InodeRecord>) -> Result<(), StateError> {
+    let old = INODES.get(&tx.state, id)?;
+    old.iter().for_each(|old| count(&mut tx.counters, old, u64::wrapping_sub));
+    new.into_iter().for_each(|new| count(&mut tx.counters, new, u64::wrapping_add));
+    usage::handle_inode(tx, id, old.as_ref(), new)
 }
 
 /// Adds a file to the totals, or subtracts it. They wrap, so that they are right again when huge sparse files are gone.

@@ -3,8 +3,8 @@
 
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
-use crate::meta::record::{Retention, TrashKey, TrashRecord};
-use crate::meta::state::{CLUSTER, REMOVED, TRASH, Transaction};
+use crate::meta::record::{Amount, Charges, Retention, TrashKey, TrashRecord};
+use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::time::ClusterTime;
 use std::ops::Range;
@@ -24,6 +24,10 @@ pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
     *first = key.at.min(*first);
     tx.put(TRASH, key, record);
     record.listed_as(key).into_iter().for_each(|name| tx.put(REMOVED, name, &key.at));
+    tx.usage.charge(&record.marked, charges(key, record));
+    if can_purge(key) {
+        record.marked.0.iter().for_each(|directory| tx.put(TRASH_BELOW, (*directory, key.number), &key));
+    }
 }
 
 /// Removes an item and returns it. The caller changes or removes what the item has kept.
@@ -31,7 +35,31 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
     let record = TRASH.referred(&tx.state, key)?;
     tx.delete(TRASH, key);
     record.listed_as(key).into_iter().for_each(|name| tx.delete(REMOVED, name));
+    tx.usage.charge(&record.marked, -charges(key, &record));
+    if can_purge(key) {
+        record.marked.0.iter().for_each(|directory| tx.delete(TRASH_BELOW, (*directory, key.number)));
+    }
     Ok(record)
+}
+
+/// Sets the stored bytes that an item keeps. Does nothing while the item is taken.
+pub fn set_bytes(tx: &mut Transaction<'_>, key: TrashKey, stored_bytes: u64) -> Result<(), StateError> {
+    let Some(old) = TRASH.get(&tx.state, key)?.filter(|old| old.stored_bytes != stored_bytes) else { return Ok(()) };
+    let before = charges(key, &old);
+    let new = TrashRecord { stored_bytes, ..old };
+    tx.usage.charge(&new.marked, charges(key, &new) - before);
+    tx.put(TRASH, key, &new);
+    Ok(())
+}
+
+fn can_purge(key: TrashKey) -> bool {
+    matches!(key.retention, Retention::Grace | Retention::Brief)
+}
+
+/// Returns what an item charges to each of its marked directories.
+fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
+    let (amount, none) = (Amount::file(record.stored_bytes), Charges::default());
+    if can_purge(key) { Charges { trash: amount, ..none } } else { Charges { purged: amount, ..none } }
 }
 
 /// The time for which the trash keeps its items, and the current time.

@@ -1,6 +1,6 @@
 //! Sets the version of a file, and finds the version that has a revision.
 
-use super::{description, inodes, trash};
+use super::{description, inodes, mark, trash};
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
     ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashOrigin, TrashRecord, VersionId,
@@ -34,7 +34,8 @@ pub fn set(
     if let Some(old @ InodeRecord { body: InodeBody::File(displaced, asked), attributes, .. }) = old
         && displaced.created != version.created
     {
-        let mut record = TrashRecord { item: TrashItem::Version(displaced.id(inode)), origin: None };
+        let (item, marked) = (TrashItem::Version(displaced.id(inode)), mark::of_inode(&tx.state, inode, old)?);
+        let mut record = TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
         if let Some(link) = old.first_link().filter(|_| is_overwritten && displaced.size > 0) {
             let name = description::whole_name(&tx.state, link)?;
             record.origin =

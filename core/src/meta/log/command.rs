@@ -10,8 +10,8 @@
 use crate::id::{Incarnation, InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
+use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
-use crate::meta::blob::{allocation, report};
 use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
@@ -21,7 +21,7 @@ use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
-use crate::meta::commit::{change, resume, small_file, upload};
+use crate::meta::commit::{admission, change, resume, small_file, upload};
 use crate::meta::inode::reservation;
 use crate::meta::record::ReservedIds;
 use crate::meta::replica::receipt::RecordReceipts;
@@ -30,14 +30,15 @@ use crate::meta::replica::{receipt, surplus};
 use crate::meta::session::{claim, lifetime};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
-use crate::meta::tree::{attribute, deleted, directory, link, removal, rename, replication};
+use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
-    ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, EndSession, ExchangeNames,
-    FileInfo, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, OpenSession, Purge, Purged, RemoveDirectory,
-    Replication, RequestKey, ReserveInodes, SetAttributes, SetClaim, SetNodeMode, SetReplication,
+    AbortUpload, ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, EndSession,
+    ExchangeNames, FileInfo, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, OpenSession, Purge, Purged,
+    Quota, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes, SetClaim, SetNodeMode, SetQuota,
+    SetReplication,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -118,7 +119,7 @@ commands! {
     repeatable Tick            => (),              tick;
     repeatable RegisterNode    => Incarnation,     membership::register;
     repeatable CreateUpload    => CreatedUpload,   upload::create;
-    repeatable PlaceGroup      => Allocation,      allocation::allocate;
+    repeatable PlaceGroup      => Allocation,      admission::place_group;
     once       CheckedCommit   => Committed,       change::execute;
     once       DeleteFile      => FileInfo,        removal::delete;
     repeatable RecordCopies    => (),              report::record_copies;
@@ -146,6 +147,8 @@ commands! {
     once       OpenSession     => SessionId,       lifetime::open;
     repeatable EndSession      => Option<String>,  lifetime::end;
     repeatable SetClaim        => ClaimOutcome,    claim::set;
+    once       SetQuota        => Quota,           quota::set;
+    repeatable AbortUpload     => bool,            upload::abort;
 }
 
 /// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
@@ -198,7 +201,7 @@ impl fmt::Display for Command {
             Command::CheckedCommit(Commit { target, mode, size, .. }) => match target {
                 CommitTarget::Path(path, _) => write!(f, "commit {size} bytes to {:?} ({mode:?})", path.to_string()),
                 CommitTarget::Inode(inode) => write!(f, "commit {size} bytes to inode {inode} ({mode:?})"),
-                CommitTarget::Nameless(_) => write!(f, "commit {size} bytes without a name"),
+                CommitTarget::Nameless(..) => write!(f, "commit {size} bytes without a name"),
             },
             Command::OpenSession(OpenSession { label }) => write!(f, "open a session for {label:?}"),
             Command::EndSession(EndSession { session }) => write!(f, "end session {session}"),
@@ -208,6 +211,8 @@ impl fmt::Display for Command {
                 }
                 None => write!(f, "release inode {inode} for session {session} ({number})"),
             },
+            Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
+            Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),
             Command::DeleteFile(request) => write!(f, "delete {:?}", request.path.to_string()),

@@ -7,6 +7,7 @@ use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{history, request};
 use crate::meta::commit::upload::CreateUpload;
+use crate::meta::inode::quota;
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::{CLUSTER, Transaction};
@@ -92,6 +93,7 @@ impl Entry {
             }
             None => self.command.run(tx)?,
         };
+        quota::settle(tx)?;
         // Another request has used the same id.
         if outcome.is_of(&self.command) { Ok(outcome) } else { Err(Refusal::Malformed.into()) }
     }

@@ -1,6 +1,6 @@
 //! The records of blobs and uploads. A blob is the bytes of one upload. It never changes, and knows no names.
 
-use super::VersionId;
+use super::{MarkedDirectories, UploadCharge, VersionId};
 use crate::id::{BlobId, BlobNumber, ChunkIndex, UploadNonce};
 use crate::limit::{CHUNKS_PER_GROUP, GROUPS_AHEAD_MAX};
 use crate::meta::table::Record;
@@ -75,6 +75,10 @@ pub struct UploadRecord {
     pub size_hint: Option<u64>,
     /// The modification time of the source file; absent if the upload cannot be resumed.
     pub source_time: Option<FileTime>,
+    /// The marked directories that were above the target when the upload was opened.
+    pub marked: MarkedDirectories,
+    /// What the upload has charged to these directories and to its user.
+    pub charge: UploadCharge,
 }
 
 /// A blob that nothing uses any more, in the list of freed blobs.

@@ -1,6 +1,6 @@
 //! The records of files and directories. An inode keeps its id for life, whatever happens to its names and its bytes.
 
-use super::{TrashKey, VersionRecord};
+use super::{MarkedDirectories, Marks, TrashKey, VersionRecord};
 use crate::id::InodeId;
 use crate::limit::RESERVED_INODES;
 use crate::model::{ExtendedAttributes, FileAttributes};
@@ -38,8 +38,8 @@ pub enum InodePlace {
     },
     /// It has no name, and is removed with this item of the trash.
     Trash(TrashKey),
-    /// Its item of the trash has expired, but a session claims it.
-    Held,
+    /// Its item of the trash has expired, but a session claims it. It belongs to the marked directories of that item.
+    Held(MarkedDirectories),
 }
 
 /// A name in a directory.
@@ -76,6 +76,8 @@ pub struct DirectoryState {
     pub is_kept: bool,
     /// The redundancy of new files below the directory; absent for that of its parent.
     pub redundancy: Option<Redundancy>,
+    /// Why the directory is marked, if it is. It is then also kept.
+    pub marks: Marks,
 }
 
 /// What has a name in a directory.
@@ -102,6 +104,16 @@ impl InodeRecord {
         if let InodeBody::File(version, _) = &self.body { Some(version) } else { None }
     }
 
+    /// Returns the size of the blobs that a file uses, in bytes. Zero for a directory.
+    pub fn stored_bytes(&self) -> u64 {
+        self.version().map_or(0, |version| version.totals().stored_bytes)
+    }
+
+    /// Returns true if this is a marked directory.
+    pub fn is_marked(&self) -> bool {
+        self.directory().is_some_and(|state| state.marks.any())
+    }
+
     /// Returns the state of a directory, or `None` for a file.
     pub fn directory(&self) -> Option<DirectoryState> {
         if let InodeBody::Directory(state) = self.body { Some(state) } else { None }
@@ -117,7 +129,7 @@ impl InodeRecord {
         match self.place {
             InodePlace::Root => 1,
             InodePlace::Linked { count, .. } => count,
-            InodePlace::Trash(_) | InodePlace::Held => 0,
+            InodePlace::Trash(_) | InodePlace::Held(_) => 0,
         }
     }
 

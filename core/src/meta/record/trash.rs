@@ -1,6 +1,6 @@
 //! The records of the trash: names that were removed, and versions and extents that files no longer have.
 
-use super::{ChangeId, EntryTarget, VersionId};
+use super::{ChangeId, EntryTarget, MarkedDirectories, VersionId};
 use crate::id::OperationId;
 use crate::meta::table::Key;
 use crate::model::RemovalReason;
@@ -45,6 +45,10 @@ pub struct TrashRecord {
     pub item: TrashItem,
     /// Where it was; absent if it never had a name, or was only displaced by an edit or a merge.
     pub origin: Option<TrashOrigin>,
+    /// The marked directories that were above it. Empty for a [`TrashItem::Change`], which belongs to its file.
+    pub marked: MarkedDirectories,
+    /// The stored bytes that are freed with it, and are charged to these directories until then.
+    pub stored_bytes: u64,
 }
 
 /// What an item of the trash keeps.
@@ -70,6 +74,11 @@ pub struct TrashOrigin {
 }
 
 impl TrashRecord {
+    /// Returns an item without an origin and without bytes.
+    pub fn new(item: TrashItem, marked: MarkedDirectories) -> TrashRecord {
+        TrashRecord { item, origin: None, marked, stored_bytes: 0 }
+    }
+
     /// Returns the key of this item in the index of removed names, if users can list it.
     pub fn listed_as(&self, key: TrashKey) -> Option<(NameBytes, Reverse<u64>)> {
         let name = &self.origin.as_ref().filter(|_| key.retention == Retention::Grace)?.name;

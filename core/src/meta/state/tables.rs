@@ -5,12 +5,12 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
-    BlobRecord, BlobShare, ChangeId, ChangeRecord, ClusterRecord, Counters, EntryTarget, ExtentRecord, FileClaims,
-    FreedBlob, GroupRecord, InodeRecord, InodeReservation, NodeRecord, OldVersion, ReceiptRecord, RequestRecord,
-    SessionRecord, TrashKey, TrashRecord, UploadRecord,
+    BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters, EntryTarget, ExtentRecord,
+    FileClaims, FreedBlob, GroupRecord, InodeRecord, InodeReservation, NodeRecord, OldVersion, ReceiptRecord,
+    RequestRecord, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
-use crate::model::Event;
+use crate::model::{Event, Quota};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
@@ -133,6 +133,21 @@ tables! {
     0x41 CLAIMS: Table<InodeId, FileClaims> => Claims;
     /// The files that each session claims.
     0x42 CLAIMED_BY: Table<(SessionId, InodeId), ()> => ClaimedBy;
+
+    /// The sums over the tree of each directory that has entries.
+    0x50 USAGE: Table<InodeId, TreeUsage> => Usage;
+    /// The directories in each directory, so that `du` finds them without reading files.
+    0x51 SUBDIRECTORIES: Table<(InodeId, InodeId), ()> => Subdirectory;
+    /// The limits of the directories that have a quota, also in the trash.
+    0x52 QUOTAS: Table<InodeId, Quota> => Quota;
+    /// The uploads, held files and trash of each marked directory.
+    0x53 CHARGES: Table<InodeId, ChargeRecord> => Charge;
+    /// The items of the trash of each marked directory that can be purged, by their numbers.
+    0x54 TRASH_BELOW: Table<(InodeId, u64), TrashKey> => TrashBelow;
+    /// The directories that have more of these items than their quota allows.
+    0x55 EXCESS_TRASH: Table<InodeId, ()> => ExcessTrash;
+    /// For each user, the bytes that open uploads have storage nodes for and have not reported.
+    0x56 UNREPORTED: Table<NameBytes, u64> => Unreported;
 }
 
 macro_rules! versions {
@@ -147,25 +162,29 @@ macro_rules! versions {
 versions! {
     BlobShare: 1;
     ChangeRecord: 1;
+    ChargeRecord: 1;
     ClusterRecord: 1;
     ClusterTime: 1;
     Counters: 1;
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
-    InodeRecord: 1;
+    InodeRecord: 2;
     InodeReservation: 1;
     FreedBlob: 1;
     LogPosition: 1;
     NodeRecord: 1;
     OldVersion: 1;
+    Quota: 1;
     ReceiptRecord: 1;
     RequestId: 1;
     RequestRecord: 1;
     SessionRecord: 1;
     TokenSecret: 1;
-    TrashRecord: 1;
-    UploadRecord: 1;
+    TrashKey: 1;
+    TrashRecord: 2;
+    TreeUsage: 1;
+    UploadRecord: 2;
     Vec<BlobNumber>: 1;
     u64: 1;
 }

@@ -1,6 +1,6 @@
 //! The changes that one log entry makes while it is applied.
 
-use super::{CLUSTER, COUNTERS, NODES};
+use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
 use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
@@ -16,6 +16,8 @@ pub struct Transaction<'v> {
     pub counters: Counters,
     /// Who has asked for the changes, and when.
     pub request: RequestOrigin,
+    /// The changes of usage that are not in `state` yet.
+    pub usage: UsageChanges,
     /// The counters before the transaction.
     stored: Counters,
 }
@@ -41,6 +43,7 @@ impl<'v> Transaction<'v> {
             state: StateOverlay::new(view),
             counters: stored.clone(),
             request: RequestOrigin::default(),
+            usage: UsageChanges::default(),
             stored,
         })
     }
@@ -104,6 +107,7 @@ impl<'v> Transaction<'v> {
 
     /// Returns all changes of the transaction, in key order.
     pub fn into_changes(mut self) -> Changes {
+        assert!(self.usage.is_empty(), "the changes of usage must be written first");
         if self.counters != self.stored {
             COUNTERS.put(&mut self.state, (), &self.counters);
         }

@@ -19,7 +19,7 @@ pub fn whole_at(path: FilePath, expect: Expect, size: u64) -> CheckedCommit {
 
 /// Returns a commit that creates a file without a name.
 pub fn nameless(size: u64) -> CheckedCommit {
-    Commit::whole(CommitTarget::Nameless(new_inode()), Expect::Any, size)
+    Commit::whole(CommitTarget::Nameless(InodeId::ROOT, new_inode()), Expect::Any, size)
 }
 
 pub fn new_inode() -> NewInode {
@@ -107,7 +107,7 @@ impl Machine {
                 let present = stat(&self.state, &FileTarget::Path(path.clone()));
                 present.map_or(Expect::Absent, |info| Expect::Revision(info.revision()))
             }
-            UploadTarget::Append(_) | UploadTarget::Inode(_) => Expect::Any,
+            UploadTarget::Append(_) | UploadTarget::Inode(_) | UploadTarget::Nameless(_) => Expect::Any,
         };
         self.targets.insert(blob, (target, expect));
     }
@@ -125,6 +125,9 @@ impl Machine {
                 Commit { mode: CommitMode::Append, ..whole_at(path, expect, size) }
             }
             Some((UploadTarget::Inode(inode), expect)) => Commit::whole(CommitTarget::Inode(inode), expect, size),
+            Some((UploadTarget::Nameless(directory), expect)) => {
+                Commit::whole(CommitTarget::Nameless(directory, new_inode()), expect, size)
+            }
             None => whole("a", Expect::Absent, size),
         };
         commit.with_upload(Some(CheckedUpload::Open(upload)))

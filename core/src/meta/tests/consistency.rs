@@ -165,7 +165,11 @@ impl Tables {
                 assert!(locks.iter().all(|lock| claims.conflict(Some(*session), lock).is_none()));
             }
         }
-        assert!(self.inodes.iter().all(|(id, file)| file.place != InodePlace::Held || self.claims.contains_key(id)));
+        assert!(
+            self.inodes
+                .iter()
+                .all(|(id, file)| !matches!(file.place, InodePlace::Held(_)) || self.claims.contains_key(id))
+        );
     }
 
     /// Everything without a name has an item that removes it, and the indexes of the trash are complete.

@@ -23,7 +23,8 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
     let with = |ranges: &[EditedRange]| Commit { ranges: ranges.to_vec(), ..good.clone() };
     let copying =
         |offset| vec![range(10, 10, false), EditedRange { span: (20..30).into(), source: RangeSource::Base(offset) }];
-    let fifo = CommitTarget::Nameless(FileAttributes { file_type: FileType::Fifo, ..START.into() }.into());
+    let fifo =
+        CommitTarget::Nameless(InodeId::ROOT, FileAttributes { file_type: FileType::Fifo, ..START.into() }.into());
     let attributes = AttributeChange { modified: Some(file_time(1)), ..AttributeChange::default() };
     let upload = Some(machine.stage_bytes(10));
     for (why, commit) in [

@@ -1,13 +1,16 @@
 //! Lists and purges what is in the trash, by its names.
 
-use crate::id::CommitNumber;
+use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{description, inodes, trash};
+use crate::meta::inode::{description, inodes, trash, usage};
 use crate::meta::record::{
-    InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord, VersionId,
+    ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
+    VersionId,
 };
-use crate::meta::state::{INODES, OLD_VERSIONS, REMOVED, TRASH, Transaction};
+use crate::meta::state::{
+    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, QUOTAS, REMOVED, TRASH, TRASH_BELOW, Transaction,
+};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::model::{ListEntry, Purge, Purged};
 use crate::name::NameBytes;
@@ -83,7 +86,7 @@ pub fn list_deleted(
 
 /// Describes an item of the trash. Returns `None` for a name whose file has been purged under another name.
 fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Result<Option<DeletedFile>, StateError> {
-    let TrashRecord { item, origin } = TRASH.referred(view, key)?;
+    let TrashRecord { item, origin, .. } = TRASH.referred(view, key)?;
     let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
     let entry = match item {
         TrashItem::Entry(target) => match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
@@ -121,6 +124,30 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
         purge_item(tx, key, &mut purged, &mut room)?;
     }
     Ok(purged)
+}
+
+/// Purges some of the oldest items of directories that have more in the trash than their quota. Returns false if there are none.
+pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
+    let mut room = FREED_VERSIONS_PER_ENTRY_MAX;
+    for directory in EXCESS_TRASH.range(..).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
+        while room > 0 && purge_oldest(tx, directory, &mut room)? {
+            room = room.saturating_sub(1);
+        }
+    }
+    Ok(room < FREED_VERSIONS_PER_ENTRY_MAX)
+}
+
+/// Purges the oldest item of a directory. Returns false instead if its trash is within its quota.
+fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, room: &mut usize) -> Result<bool, MetadataError> {
+    let record = CHARGES.referred(&tx.state, directory)?;
+    let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
+    if !usage::has_excess_trash(tx.get(QUOTAS, directory)?, charges.trash) {
+        return Ok(false);
+    }
+    let oldest = TRASH_BELOW.range((directory, record.first_trash)..=(directory, u64::MAX)).rows(&tx.state, 1)?.pop();
+    let (_, key) = oldest.ok_or_else(|| CHARGES.damaged(directory))?;
+    tx.put(CHARGES, directory, &ChargeRecord { first_trash: key.number, ..record });
+    purge_item(tx, key, &mut Purged::default(), room).map(|()| true)
 }
 
 /// Purges an item. A file takes along its versions that are kept only for readers, which may use the same blobs. `room` is reduced by the number of

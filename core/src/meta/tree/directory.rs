@@ -37,7 +37,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
     Ok(description::directory(id, path.name.clone(), record)?)
 }
 
-/// Removes an empty directory. With `when_empty`, a directory with entries is removed later, with its last entry.
+/// Removes an empty directory. With `when_empty`, a directory with entries is removed later, with its last entry,
+/// unless it is marked.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(), MetadataError> {
     let (link, target @ EntryTarget::Directory(id)) = path::existing(&tx.state, &request.path, request.expected)?
     else {
@@ -45,7 +46,7 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(),
     };
     let (record, state) = inodes::referred_directory(&tx.state, id)?;
     if state.entries > 0 && request.when_empty {
-        let body = InodeBody::Directory(DirectoryState { is_kept: false, ..state });
+        let body = InodeBody::Directory(DirectoryState { is_kept: state.marks.any(), ..state });
         return Ok(inodes::put(tx, id, &InodeRecord { body, ..record })?);
     }
     removal::unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;

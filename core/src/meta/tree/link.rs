@@ -4,9 +4,9 @@ use super::path::NameLookup;
 use super::{deleted, entries, path, removal};
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{description, hold, inodes, trash};
+use crate::meta::inode::{description, hold, inodes, mark, trash, usage};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Link, Retention, TrashItem, TrashKey};
-use crate::meta::state::{LINKS, REMOVED, TRASH, Transaction};
+use crate::meta::state::{REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{ListEntry, MakeLink, Parents, RemovalReason};
 use crate::name::NameBytes;
@@ -57,7 +57,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     record.place = match record.place {
         InodePlace::Linked { count: LINKS_MAX.., .. } => return Err(Refusal::TooManyLinks.into()),
         InodePlace::Linked { first, count } => {
-            tx.put(LINKS, (id, link.directory, link.component), &());
+            mark::check_same(&tx.state, first.directory, link.directory)?;
+            usage::add_link(tx, id, link);
             InodePlace::Linked { first, count: count + 1 }
         }
         _ => InodePlace::Linked { first: link, count: 1 },

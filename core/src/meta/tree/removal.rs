@@ -3,7 +3,7 @@
 use super::{entries, path};
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
-use crate::meta::inode::{description, inodes, trash};
+use crate::meta::inode::{description, inodes, mark, trash, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
 use crate::meta::state::{INODES, LINKS, Transaction};
 use crate::meta::table::MetadataError;
@@ -16,6 +16,8 @@ pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo
     let (link, target @ EntryTarget::File(file)) = path::existing(&tx.state, &request.path, request.expected)? else {
         return Err(Refusal::NotFound.into());
     };
+    // The bytes of the file may move to another one of its names.
+    tx.usage.is_exempt = true;
     let record = unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
     prune(tx, link.directory)?;
     Ok(description::file(file, request.path.name.clone(), record)?)
@@ -48,7 +50,8 @@ pub fn unlink(
     }
     let origin =
         TrashOrigin { name: description::whole_name(&tx.state, link)?, reason, operation: tx.request.operation };
-    let key = trash::add(tx, Retention::Grace, &TrashRecord { item: TrashItem::Entry(target), origin: Some(origin) });
+    let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
+    let key = trash::add(tx, Retention::Grace, &TrashRecord { origin: Some(origin), ..item });
     entries::remove(tx, link, target, parents)?;
     record.place = match record.place {
         InodePlace::Linked { first, count: count @ 2.. } => {
@@ -56,11 +59,11 @@ pub fn unlink(
             let (first, listed) = if first == *link {
                 let next = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
                 let (_, directory, component) = next.filter(|next| next.0 == id).ok_or_else(|| INODES.damaged(id))?;
-                (Link { directory, component: component.clone() }, (id, directory, component))
+                (Link { directory, component: component.clone() }, Link { directory, component })
             } else {
-                (first, (id, link.directory, link.component.clone()))
+                (first, link.clone())
             };
-            tx.delete(LINKS, listed);
+            usage::remove_link(tx, id, listed);
             InodePlace::Linked { first, count: count - 1 }
         }
         _ => InodePlace::Trash(key),

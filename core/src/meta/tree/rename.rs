@@ -3,9 +3,9 @@
 use super::path::NameLookup;
 use super::{entries, path, removal};
 use crate::id::InodeId;
-use crate::meta::inode::{description, inodes};
+use crate::meta::inode::{description, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
-use crate::meta::state::{LINKS, Transaction};
+use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::model::{ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason};
 use crate::refusal::Refusal;
@@ -30,6 +30,7 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         Some((_, target)) if target == source => return Ok(moved(id, to, inodes::referred(&tx.state, id)?)),
         Some((link, target)) => drop(removal::unlink(tx, &link, target, RemovalReason::Replaced, to.parents)?),
     }
+    mark::check_move(&tx.state, id, old.directory, directory)?;
     entries::remove(tx, &old, source, from.parents)?;
     let record = relink(tx, source, &old, to)?;
     removal::prune(tx, old.directory)?;
@@ -44,6 +45,8 @@ pub fn exchange(tx: &mut Transaction<'_>, request: &ExchangeNames) -> Result<[Li
     check_outside(tx, second_link.directory, first)?;
     check_outside(tx, first_link.directory, second)?;
     if first != second {
+        mark::check_move(&tx.state, first.inode(), first_link.directory, second_link.directory)?;
+        mark::check_move(&tx.state, second.inode(), second_link.directory, first_link.directory)?;
         entries::remove(tx, &first_link, first, paths[0].parents)?;
         entries::remove(tx, &second_link, second, paths[1].parents)?;
         relink(tx, first, &first_link, &paths[1])?;
@@ -74,8 +77,8 @@ fn relink(
     match &mut record.place {
         InodePlace::Linked { first, .. } if first == old => *first = new,
         _ => {
-            tx.delete(LINKS, (id, old.directory, old.component.clone()));
-            tx.put(LINKS, (id, new.directory, new.component), &());
+            usage::remove_link(tx, id, old.clone());
+            usage::add_link(tx, id, new);
         }
     }
     record.touch(tx.request.time);

@@ -7,7 +7,8 @@
 //! 4. When all storage nodes have done so, the blob is removed from the list, and its record is deleted.
 //!
 //! If storage nodes have little free space, the oldest versions and uploads without progress are removed early, but not
-//! before [`DELETE_GRACE_MIN_MS`] and [`UPLOAD_EXPIRY_MIN_MS`].
+//! before [`DELETE_GRACE_MIN_MS`] and [`UPLOAD_EXPIRY_MIN_MS`]. A directory that has more in the trash than its quota loses its
+//! oldest items as if a user had purged them.
 //!
 //! Each entry of the log does a limited part of this work. The leader decides when storage nodes get the list. It first
 //! waits for a backup of the metadata that has the blob in this list. Otherwise, a recovery could bring back files
@@ -33,6 +34,7 @@ use crate::meta::record::{
 };
 use crate::meta::state::{FREED, INODES, OLD_VERSIONS, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::deleted;
 use crate::refusal::Refusal;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -58,11 +60,14 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     if command.expired_uploads.len() > UPLOADS_CHECKED_AT_ONCE {
         return Err(Refusal::Malformed.into());
     }
+    // Held files begin to count against their quotas here.
+    tx.usage.is_exempt = true;
     let is_forgotten = freed::forget_deleted(tx, command.deleted_before)?;
     let is_closed = close_expired_uploads(tx, command)?;
+    let is_purged = deleted::purge_excess(tx)?;
     let is_expired = expire_trash(tx, command.is_short)?;
     let is_cleared = freed::delete_groups(tx)?;
-    Ok(is_forgotten || is_closed || is_expired || is_cleared)
+    Ok(is_forgotten || is_closed || is_purged || is_expired || is_cleared)
 }
 
 /// Returns true if [`ReclaimSpace`] has something to do at the cluster time `now`.
@@ -182,7 +187,7 @@ fn expire(tx: &mut Transaction<'_>, key: TrashKey, room: &mut usize) -> Result<(
                 return Ok(());
             };
             if record.version().is_some() && hold::keeps(&tx.state, id, key)? {
-                inodes::put(tx, id, &InodeRecord { place: InodePlace::Held, ..record })?;
+                inodes::put(tx, id, &InodeRecord { place: InodePlace::Held(item.marked), ..record })?;
             } else if record.version().map_or(Ok(true), |it| extent_removal::remove_version(tx, it.id(id), it, room))? {
                 inodes::delete(tx, id)?;
             } else {

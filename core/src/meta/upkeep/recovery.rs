@@ -12,7 +12,7 @@ use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::{event, query};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
-use crate::meta::inode::reservation;
+use crate::meta::inode::{reservation, usage};
 use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, UploadRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, TOKEN_SECRET, Transaction, UPLOADS};
@@ -84,6 +84,7 @@ pub fn begin_history(
     }
     let events = vec![Event { at: now, decision: Decision::MetadataRecovered { files: tx.counters.files, history } }];
     event::record(&mut tx, &RecordEvents { events })?;
+    usage::write(&mut tx)?;
     Ok(tx.into_changes())
 }
 
@@ -107,6 +108,7 @@ pub fn close_uploads(view: &dyn StateReader) -> Result<Option<Changes>, StateErr
         tx.put(BLOBS, number, &BlobRecord { state: BlobState::Abandoned, ..blob });
         upload::close(&mut tx, nonce)?;
     }
+    usage::write(&mut tx)?;
     Ok(Some(tx.into_changes()))
 }
 

@@ -76,7 +76,9 @@ fn add_trash(state: &mut StateTables) {
     let origin = TrashOrigin { name: name("e"), reason: RemovalReason::Deleted, operation: OperationId(1) };
     let item = TrashItem::Entry(EntryTarget::File(DELETED));
     state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), version(2, None)));
-    state.trash.insert(trash_key(0), TrashRecord { item, origin: Some(origin) });
+    state
+        .trash
+        .insert(trash_key(0), TrashRecord { origin: Some(origin), ..TrashRecord::new(item, Default::default()) });
     state.removed.insert(("e".into(), 0), NOW);
     state.keep_old(FILE, version(1, None));
 }
@@ -93,8 +95,15 @@ fn add_blobs(state: &mut StateTables) {
 
     let (nonce, number) = (UploadNonce(2), BlobNumber(2));
     let open = OpenBlob { nonce, progress: NOW, groups: 1, reported: 0, highest: None, short: None, losses: 0 };
-    let upload =
-        UploadRecord { blob: number, user: String::new(), name: name("b"), size_hint: None, source_time: None };
+    let upload = UploadRecord {
+        blob: number,
+        user: String::new(),
+        name: name("b"),
+        size_hint: None,
+        source_time: None,
+        marked: Default::default(),
+        charge: Default::default(),
+    };
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
     state.open_uploads.insert("b".into(), vec![number]);
@@ -123,7 +132,7 @@ impl StateTables {
     /// Puts a version into the trash.
     pub(crate) fn keep_old(&mut self, inode: InodeId, version: VersionRecord) {
         let (id, trash) = (version.id(inode), trash_key(self.trash.len() as u64));
-        self.trash.insert(trash, TrashRecord { item: TrashItem::Version(id), origin: None });
+        self.trash.insert(trash, TrashRecord::new(TrashItem::Version(id), Default::default()));
         self.old_revisions.insert((id, version.commit));
         self.old_versions.insert(id, OldVersion { version, attributes: FileTime(0).into(), redundancy: THREE, trash });
     }
@@ -152,7 +161,7 @@ impl StateTables {
         let version = self.version_mut(inode);
         let (created, before) = (version.created, std::mem::replace(&mut version.commit, commit));
         let id = ChangeId { inode, before, commit: Reverse(commit) };
-        self.trash.insert(trash, TrashRecord { item: TrashItem::Change(id), origin: None });
+        self.trash.insert(trash, TrashRecord::new(TrashItem::Change(id), Default::default()));
         self.changes.insert(id, ChangeRecord { version: created, ranges: vec![0], trash });
         for extent in displaced {
             self.displaced.insert((created, 0, commit, extent.span.offset), *extent);

@@ -75,7 +75,7 @@ impl Model {
             UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
                 self.occupant(path).map(drop)
             }
-            UploadTarget::Inode(_) => unreachable!("the histories open uploads for names"),
+            UploadTarget::Inode(_) | UploadTarget::Nameless(_) => unreachable!("the histories open uploads for names"),
         }
     }
 
@@ -288,7 +288,7 @@ impl Model {
 pub fn path_of(target: &UploadTarget) -> &FilePath {
     match target {
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path,
-        UploadTarget::Inode(_) => unreachable!("the histories open uploads for names"),
+        UploadTarget::Inode(_) | UploadTarget::Nameless(_) => unreachable!("the histories open uploads for names"),
     }
 }
 

@@ -99,7 +99,7 @@ impl Model {
         let (present, path) = match &commit.target {
             CommitTarget::Path(path, _) => (self.occupant(path)?, Some(path)),
             CommitTarget::Inode(inode) => (Some(self.find(*inode).ok_or(Refusal::NotFound)?.inode()), None),
-            CommitTarget::Nameless(_) => (None, None),
+            CommitTarget::Nameless(..) => (None, None),
         };
         let previous = present.and_then(|inode| self.revision_of(inode));
         match commit.expect {

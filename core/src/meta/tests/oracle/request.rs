@@ -162,7 +162,7 @@ impl Run {
         };
         match change {
             Change::New { place: Some(place), base } => over(CommitTarget::Path(self.path(place), new_inode()), base),
-            Change::New { place: None, base } => over(CommitTarget::Nameless(new_inode()), base),
+            Change::New { place: None, base } => over(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base),
             Change::Append(place) => {
                 Commit { mode: CommitMode::Append, ..whole_at(self.path(place), Expect::Any, size) }
             }

@@ -1,0 +1,70 @@
+//! Decides whether an upload gets storage nodes, by the quotas above its target and the limits of its user.
+
+use super::upload;
+use crate::id::InodeId;
+use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
+use crate::meta::blob::charge;
+use crate::meta::inode::{inodes, mark, quota};
+use crate::meta::record::{Amount, InodePlace, MarkedDirectories};
+use crate::meta::state::Transaction;
+use crate::meta::table::{MetadataError, StateReader};
+use crate::meta::tree::path;
+use crate::model::UploadTarget;
+
+/// Whose quotas an upload counts against.
+pub struct ChargedTarget {
+    /// The marked directories above the target.
+    pub marked: MarkedDirectories,
+    /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
+    pub credit: Amount,
+}
+
+impl ChargedTarget {
+    /// Looks up the target of an upload. It must exist, as [`upload::copies`] checks.
+    pub fn find(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
+        let of_file = |id: InodeId| {
+            let file = inodes::referred(view, id)?;
+            let is_charged = !matches!(file.place, InodePlace::Trash(_));
+            let credit = if is_charged { Amount::file(file.stored_bytes()) } else { Amount::default() };
+            Ok::<_, MetadataError>(ChargedTarget { marked: mark::of_inode(view, id, &file)?, credit })
+        };
+        match target {
+            UploadTarget::Inode(id) => of_file(*id),
+            UploadTarget::Nameless(directory) => {
+                let (directory, record) = inodes::directory_or_root(view, *directory)?;
+                Ok(ChargedTarget { marked: mark::of_inode(view, directory, &record)?, credit: Amount::default() })
+            }
+            UploadTarget::Append(path) => match path::occupant(view, path)? {
+                (_, Some(file)) => Ok(ChargedTarget { credit: Amount::file(0), ..of_file(file)? }),
+                (directory, None) => {
+                    Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: Amount::default() })
+                }
+            },
+            UploadTarget::Create(path) | UploadTarget::Replace(path) => {
+                let (directory, present) = path::occupant(view, path)?;
+                let present = present.map(|file| inodes::referred(view, file)).transpose()?;
+                // A file with other names keeps its bytes.
+                let credit = present.map(|file| Amount::file(if file.links() == 1 { file.stored_bytes() } else { 0 }));
+                Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: credit.unwrap_or_default() })
+            }
+        }
+    }
+
+    /// Fails unless an upload of this many bytes can begin now.
+    pub fn admit(&self, view: &dyn StateReader, bytes: u64) -> Result<(), MetadataError> {
+        quota::check_room(view, &self.marked, Amount::file(bytes), self.credit)?;
+        quota::check_trash(view, &self.marked)
+    }
+}
+
+/// Records the reports of an upload, and assigns storage nodes to one of its groups. A new group has to be admitted.
+pub fn place_group(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
+    let is_new = request.group.0 >= allocation::find_open(&tx.state, request.blob, request.nonce)?.1.groups;
+    let allocation = allocation::allocate(tx, request)?;
+    if is_new {
+        quota::settle(tx)?;
+        quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked)?;
+        charge::check_unreported(tx)?;
+    }
+    Ok(allocation)
+}

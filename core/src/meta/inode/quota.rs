@@ -1,0 +1,96 @@
+//! Decides whether a change fits into the quotas above it.
+//!
+//! Only a change that raises a sum above its limit is refused. So a quota can be below the usage, and what does not raise the
+//! usage always works.
+
+use super::usage::{self, QuotaUsage};
+use super::{description, inodes};
+use crate::id::InodeId;
+use crate::meta::record::{Amount, MarkedDirectories, saturated};
+use crate::meta::state::{QUOTAS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{Quota, QuotaExcess, QuotaKind};
+use crate::name::NameBytes;
+use crate::refusal::Refusal;
+
+/// Uploads wait while a directory has more than this many times its quota of bytes in the trash.
+const TRASH_QUOTAS_MAX: i128 = 2;
+
+/// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
+pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    let changed = usage::write(tx)?;
+    for (directory, change) in changed.into_iter().filter(|_| !tx.usage.is_exempt) {
+        let (quota, after) = (QUOTAS.referred(&tx.state, directory)?, QuotaUsage::read(&tx.state, directory)?);
+        let before = QuotaUsage { used: after.used - change.used, reserved: after.reserved - change.reserved };
+        check(&tx.state, (directory, quota), before, change, tx.usage.credit)?;
+    }
+    Ok(())
+}
+
+/// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these directories.
+pub fn check_room(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+    amount: Amount,
+    credit: Amount,
+) -> Result<(), MetadataError> {
+    let change = QuotaUsage { used: Amount::default(), reserved: amount };
+    for (directory, quota) in of_marked(view, marked)? {
+        check(view, (directory, quota), QuotaUsage::read(view, directory)?, change, credit)?;
+    }
+    Ok(())
+}
+
+/// Fails with [`Refusal::TrashFull`] if uploads to these directories have to wait.
+pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<(), MetadataError> {
+    for (directory, quota) in of_marked(view, marked)? {
+        let charges = usage::charges(view, directory)?;
+        if quota
+            .bytes
+            .is_some_and(|limit| (charges.trash + charges.purged).bytes > TRASH_QUOTAS_MAX * i128::from(limit))
+        {
+            return Err(Refusal::TrashFull.into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns those of the directories that have a quota, with their limits.
+pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Vec<(InodeId, Quota)>, StateError> {
+    let read = |directory: &InodeId| Ok(QUOTAS.get(view, *directory)?.map(|quota| (*directory, quota)));
+    marked.0.iter().map(read).filter_map(Result::transpose).collect()
+}
+
+/// Returns the whole name that a directory has or had last. That of the root is empty.
+pub fn directory_name(view: &dyn StateReader, directory: InodeId) -> Result<NameBytes, StateError> {
+    if directory == InodeId::ROOT {
+        return Ok(NameBytes::default());
+    }
+    Ok((&description::name_of(view, directory, &inodes::referred(view, directory)?)?).into())
+}
+
+fn check(
+    view: &dyn StateReader,
+    (directory, quota): (InodeId, Quota),
+    before: QuotaUsage,
+    change: QuotaUsage,
+    credit: Amount,
+) -> Result<(), MetadataError> {
+    for kind in QuotaKind::ALL {
+        let Some(limit) = quota.limit(kind) else { continue };
+        let (used, reserved) = (before.used.of(kind), before.reserved.of(kind));
+        let (more_used, more_reserved) = (change.used.of(kind), change.reserved.of(kind));
+        // A commit has made its room when it was reserved, but maybe with credit for a file that it does not replace now.
+        let overuses = more_used > 0 && used + more_used > limit.into();
+        let total = used + more_used + reserved + more_reserved - credit.of(kind);
+        let overbooks = more_used + more_reserved > 0 && total > used.max(limit.into());
+        if overuses || overbooks {
+            let needed = more_used + more_reserved.max(0) - credit.of(kind);
+            let [used, reserved, needed] = [used, reserved + more_reserved.min(0), needed.max(1)].map(saturated);
+            let excess =
+                QuotaExcess { directory: directory_name(view, directory)?, kind, limit, used, reserved, needed };
+            return Err(Refusal::QuotaExceeded(Box::new(excess)).into());
+        }
+    }
+    Ok(())
+}

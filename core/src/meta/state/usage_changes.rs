@@ -1,0 +1,35 @@
+//! The differences of usage that a transaction collects, so that it writes each sum once.
+
+use crate::id::InodeId;
+use crate::meta::record::{Amount, Charges, MarkedDirectories, TreeUsage};
+use std::collections::BTreeMap;
+
+/// The differences that are not written to the sums yet.
+#[derive(Clone, Debug, Default)]
+pub struct UsageChanges {
+    /// How the entries of each directory change. The directories above it get the same difference.
+    pub trees: BTreeMap<InodeId, TreeUsage>,
+    /// How the charges of each marked directory change.
+    pub charges: BTreeMap<InodeId, Charges>,
+    /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
+    pub credit: Amount,
+    /// True if the transaction may raise a sum above its quota, because it deletes, merges or records what has happened.
+    pub is_exempt: bool,
+}
+
+impl UsageChanges {
+    /// Adds to the sums of a directory and of all above it.
+    pub fn add_below(&mut self, directory: InodeId, difference: TreeUsage) {
+        *self.trees.entry(directory).or_default() += difference;
+    }
+
+    /// Adds to the charges of these directories.
+    pub fn charge(&mut self, marked: &MarkedDirectories, difference: Charges) {
+        marked.0.iter().for_each(|directory| *self.charges.entry(*directory).or_default() += difference);
+    }
+
+    /// Returns true if there is nothing to write.
+    pub fn is_empty(&self) -> bool {
+        self.trees.is_empty() && self.charges.is_empty()
+    }
+}

@@ -128,6 +128,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the metadata does not index all chunks that repair must find; see the log of {{ $labels.instance }}"
+      - alert: DfsQuotaNearlyFull
+        expr: max(dfs_quotas_nearly_full) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} quotas are at least 90 % full; see dfs-cli quota"
       - alert: DfsSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (instance, operation, le) (

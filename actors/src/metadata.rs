@@ -5,5 +5,6 @@ pub mod namespace;
 pub mod node_watcher;
 pub mod raft_actor;
 pub mod repair_scheduler;
+pub mod revocation_follower;
 pub mod session_watcher;
 mod token_issuer;

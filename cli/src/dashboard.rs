@@ -16,6 +16,7 @@ mod poller;
 mod route;
 mod server;
 mod snapshot;
+mod usage_map;
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;

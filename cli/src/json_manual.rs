@@ -8,6 +8,8 @@ use crate::lab::bench::json::BenchReport;
 use crate::lab::chaos::verdict::ChaosReport;
 use crate::lab::cluster::LocalClusterReport;
 use crate::lab::cluster::name::ClusterListReport;
+use crate::local::client_file::IssuedClientFile;
+use crate::verb::access::whoami::WhoamiReport;
 use crate::verb::admin::df::SpaceReport;
 use crate::verb::admin::why::report::WhyReport;
 use crate::verb::file::stat::directory::DirectoryStatReport;
@@ -16,9 +18,10 @@ use crate::view::json::line;
 use crate::view::json::tests::{directory_info, file_info};
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport, LeaderlessReport, ListReport,
-    NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, SessionReport, SettingsReport, StatReport,
-    StatusReport, TransferReport, TransferTotalsReport, UploadListReport, VerifyReport,
+    DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport, GrantReport,
+    GroupMembersReport, LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport,
+    QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
+    UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
 };
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
@@ -100,6 +103,8 @@ fn sections() -> Vec<Section> {
         Section::new("stat FILE").prints::<StatReport>("One object."),
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
         Section::new("df").prints::<SpaceReport>("One object."),
+        Section::new("du").prints::<UsageReport>("One line per directory, each after those below it."),
+        Section::new("quota").prints::<QuotaReport>("One line per quota."),
         Section::new("verify")
             .prints::<VerifyReport>("One object. After an error or an interruption, it has the results so far."),
         Section::new("fsck").prints::<FsckReport>("One object."),
@@ -115,6 +120,12 @@ fn sections() -> Vec<Section> {
             "One line per event. Its field `type` says what has happened, and determines the other fields.",
         ),
         Section::new("locks").prints::<SessionReport>("One line per session."),
+        Section::new("whoami").prints::<WhoamiReport>("One object."),
+        Section::new("users add, users issue").prints::<IssuedClientFile>("One object."),
+        Section::new("users list").prints::<UserReport>("One line per user."),
+        Section::new("users show").prints::<UserRightsReport>("One object."),
+        Section::new("groups list").prints::<GroupMembersReport>("One line per group."),
+        Section::new("grants").prints::<GrantReport>("One line per grant, from the root down."),
         Section::new("why").prints::<WhyReport>(
             "One object with the labels of the text output, each with its lines. For numbers, use `stat`, `nodes` and `fsck`.",
         ),

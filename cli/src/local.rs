@@ -2,6 +2,7 @@
 
 pub mod base_directory;
 pub mod certificate;
+pub mod client_file;
 pub mod hard_link;
 pub mod link;
 pub mod local_file;

@@ -1,5 +1,6 @@
 //! The commands of `dfs-cli`, one file each.
 
+pub mod access;
 pub mod admin;
 pub mod completions;
 pub mod file;
@@ -8,11 +9,12 @@ mod node;
 
 use crate::command::failure::Failure;
 use crate::lab::{bench, chaos, cluster, demo, sim};
+use access::{grant, groups, users, whoami};
 use admin::{dashboard, df, events, fsck, locks, meta, nodes, rebalance, settings, status, top, why};
 use clap::Subcommand;
 use file::{
-    append, cat, copy, delete, directory, download, list, mount, r#move, purge, replication, stat, sync, umount,
-    undelete, upload, verify,
+    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
+    sync, umount, undelete, upload, verify,
 };
 use node::{certs, run};
 
@@ -51,6 +53,12 @@ pub enum Verb {
     Purge(purge::PurgeArgs),
     /// Show or change the number of copies of files
     Replication(replication::ReplicationArgs),
+    /// Show how much space directories use
+    Du(du::DuArgs),
+    /// Show or change the limits of a directory
+    Quota(quota::QuotaArgs),
+    /// Give up unfinished uploads
+    Abort(abort::AbortArgs),
     /// Check every copy of files, and replace those that are damaged
     Verify(verify::VerifyArgs),
     /// List the files that lack copies
@@ -64,6 +72,18 @@ pub enum Verb {
     /// Unmount the cluster when everything is stored
     #[command(alias = "unmount")]
     Umount(umount::UmountArgs),
+    /// Show who you are, and what you may use
+    Whoami(whoami::WhoamiArgs),
+    /// Add, list and remove users, and issue their client files
+    Users(users::UsersArgs),
+    /// Change and list the members of groups
+    Groups(groups::GroupsArgs),
+    /// Give a user or group rights on a directory
+    Grant(grant::GrantArgs),
+    /// Take rights on a directory away
+    Revoke(grant::RevokeArgs),
+    /// Show who has rights on a file or directory, and why
+    Grants(grant::GrantsArgs),
     /// Show the state of the cluster
     Status(status::StatusArgs),
     /// Show how much space is used and free
@@ -127,11 +147,20 @@ impl Verb {
             Verb::Undelete(arguments) => arguments.run(),
             Verb::Purge(arguments) => arguments.run(),
             Verb::Replication(arguments) => arguments.run(),
+            Verb::Du(arguments) => arguments.run(),
+            Verb::Quota(arguments) => arguments.run(),
+            Verb::Abort(arguments) => arguments.run(),
             Verb::Verify(arguments) => arguments.run(),
             Verb::Mkdir(arguments) => arguments.run(),
             Verb::Rmdir(arguments) => arguments.run(),
             Verb::Mount(arguments) => arguments.run(),
             Verb::Umount(arguments) => arguments.run(),
+            Verb::Whoami(arguments) => arguments.run(),
+            Verb::Users(arguments) => arguments.run(),
+            Verb::Groups(arguments) => arguments.run(),
+            Verb::Grant(arguments) => arguments.run(),
+            Verb::Revoke(arguments) => arguments.run(),
+            Verb::Grants(arguments) => arguments.run(),
             Verb::Status(arguments) => arguments.run(),
             Verb::Df(arguments) => arguments.run(),
             Verb::Nodes(arguments) => arguments.run(),

@@ -1,6 +1,7 @@
 //! The [`Admin`] operations, which show and change the cluster itself.
 
 mod retirement;
+mod revocation;
 
 pub use retirement::DrainProgress;
 

@@ -2,6 +2,7 @@
 
 mod editing;
 
+use crate::access::{Grants, Users};
 use crate::admin::Admin;
 use crate::cluster::ClusterFile;
 use crate::context::ClientContext;
@@ -14,14 +15,15 @@ use crate::sparse::{LocalCopy, SparseLayout};
 use crate::tree::Tree;
 use crate::upload::{StageRequest, Stager, UploadRequest};
 use crate::writer::{Destination, FileMerge, Replace, SourceUpload};
-use dfs_core::id::{ClusterId, History};
+use dfs_core::id::{ClusterId, History, KeyId};
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
+use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
-use dfs_transport::identity::Identity;
+use dfs_transport::identity::{Identity, PeerIdentity};
 use dfs_transport::world::World;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
@@ -49,11 +51,20 @@ impl Client {
     /// # Errors
     /// The cluster file is missing or invalid, or no metadata node responds.
     pub async fn connect(cluster: impl AsRef<Path>) -> Result<Client, ClientError> {
-        let file = ClusterFile::find(cluster.as_ref())?;
-        let world = World::production("client");
-        let client = Client::new(&world, file.identity()?, file.addresses, ClientSettings::default())?;
+        let client = Client::from_file(&World::production("client"), cluster.as_ref(), ClientSettings::default())?;
         client.admin().who_leads().await?;
         Ok(client)
+    }
+
+    /// Creates a client from a cluster's directory or [cluster file](ClusterFile). It sends nothing before its first request,
+    /// and uses a renewed certificate within ten seconds.
+    ///
+    /// # Errors
+    /// The cluster file is missing or invalid, or the local socket cannot be opened.
+    pub fn from_file(world: &World, cluster: &Path, settings: ClientSettings) -> Result<Client, ClientError> {
+        let file = ClusterFile::find(cluster)?;
+        let settings = ClientSettings { cluster: settings.cluster.or(file.cluster), ..settings };
+        Client::new(world, file.identity()?, file.addresses, settings)
     }
 
     /// Creates a client without a cluster file. `world` provides the clock, randomness and sockets; `seeds` are
@@ -70,7 +81,11 @@ impl Client {
         let seeds: Vec<HostAddress> = seeds.into_iter().map(Into::into).collect();
         let first = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
-            Endpoint::bind(world, identity.clone(), EndpointSettings { listen, ..EndpointSettings::default() })
+            Endpoint::bind(
+                world,
+                identity.clone(),
+                EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() },
+            )
         };
         let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
         let endpoint = match (settings.listen, first) {
@@ -101,10 +116,40 @@ impl Client {
         Sessions(&self.context)
     }
 
+    /// Returns the operations on users and groups.
+    #[must_use]
+    pub fn users(&self) -> Users<'_> {
+        Users(&self.context)
+    }
+
+    /// Returns the operations on grants.
+    #[must_use]
+    pub fn grants(&self) -> Grants<'_> {
+        Grants(&self.context)
+    }
+
     /// Returns the id of the cluster, once a metadata node has responded.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.context.endpoint.cluster().map(|cluster| cluster.id)
+    }
+
+    /// Returns the role and the name in the client's certificate.
+    #[must_use]
+    pub fn identity(&self) -> &PeerIdentity {
+        self.context.endpoint.identity()
+    }
+
+    /// Returns the id of the client's key.
+    #[must_use]
+    pub fn key_id(&self) -> KeyId {
+        self.context.endpoint.key_id()
+    }
+
+    /// Returns when the client's certificate expires.
+    #[must_use]
+    pub fn certificate_expires(&self) -> WallTime {
+        self.context.endpoint.certificate_expires()
     }
 
     /// Returns the history of the metadata that this client has last seen. A recovery of the cluster changes it.
@@ -213,7 +258,7 @@ impl Client {
 
     async fn look_up(&self, target: FileTarget) -> Result<(FileInfo, GroupPage), ClientError> {
         match self.tree().open(target.clone()).await? {
-            OpenedEntry { entry: Some(ListEntry::File(file)), locations } => Ok((file, locations)),
+            OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } => Ok((file, locations)),
             _ => Err(ClientError::NotFound { target }),
         }
     }
@@ -264,8 +309,9 @@ impl Client {
     ) -> Result<FileInfo, ClientError> {
         let (writer, overwrites) = (self.writer().with_progress(request.progress), destination.overwrites());
         let mut upload = SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
-        let committed = writer.write(&mut upload).await?;
-        upload.finish();
+        let committed = writer.write(&mut upload).await;
+        Box::pin(upload.finish(committed.as_ref().err())).await;
+        let committed = committed?;
         // A write that leaves no waste itself does not wait for that of others.
         let merge = FileMerge::after(&committed).filter(|_| overwrites || !committed.crowded.is_empty());
         if let Some(mut merge) = merge

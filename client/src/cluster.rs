@@ -9,16 +9,20 @@
 //! key = "certs/client.key"
 //! ```
 //!
+//! In place of a path, a value can be the PEM text itself. A *client file*, which `dfs-cli users add` writes, has only such
+//! values. It also has `cluster`, the id of the cluster, so that it is not used with another cluster of the same authority.
+//!
 //! One address of a running metadata node is enough: the client finds the leader and the other nodes by itself.
 //!
 //! Deliberately absent: environment variables. A program that reads the path of the cluster file from a variable passes
 //! that path to the client.
 
+use dfs_core::id::ClusterId;
 use dfs_transport::address::HostAddress;
-use dfs_transport::identity::{Identity, IdentityError};
+use dfs_transport::identity::{Identity, IdentityError, IdentityPart, check_private};
 use serde::{Deserialize, Serialize};
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 /// Name of the cluster file in a cluster directory.
 pub const FILE_NAME: &str = "client.toml";
@@ -27,14 +31,73 @@ pub const FILE_NAME: &str = "client.toml";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
+    /// Where the file is.
+    #[serde(skip)]
+    pub path: PathBuf,
+    /// The id of the cluster. Without it, the client uses the cluster that responds first.
+    #[serde(default, with = "cluster_id", skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
     /// Addresses of metadata nodes, with IP addresses or host names. One node that responds is enough.
     pub addresses: Vec<HostAddress>,
-    /// Path of the certificate of the cluster's certificate authority, in PEM format.
-    pub ca: PathBuf,
-    /// Path of the client's certificate, in PEM format.
-    pub certificate: PathBuf,
-    /// Path of the client's private key, in PEM format.
-    pub key: PathBuf,
+    /// The certificate of the cluster's certificate authority.
+    pub ca: Pem,
+    /// The client's certificate.
+    pub certificate: Pem,
+    /// The client's private key.
+    pub key: Pem,
+}
+
+/// A certificate or key in PEM format.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, from = "String")]
+pub enum Pem {
+    /// It is in this file.
+    File(PathBuf),
+    /// It is in the cluster file itself.
+    Text(String),
+}
+
+impl Pem {
+    /// Returns the text of this part of an identity.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has a private key that others can read.
+    pub fn read(&self, part: IdentityPart) -> Result<String, IdentityError> {
+        match self {
+            Pem::File(path) => part.read(path),
+            Pem::Text(text) => Ok(text.clone()),
+        }
+    }
+}
+
+impl From<String> for Pem {
+    fn from(value: String) -> Pem {
+        // Even a damaged key must not be taken for a path, which error messages show.
+        if value.contains("-----") || value.contains('\n') { Pem::Text(value) } else { Pem::File(value.into()) }
+    }
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Pem::File(path) => write!(f, "File({})", path.display()),
+            Pem::Text(_) => f.write_str("Text(hidden)"),
+        }
+    }
+}
+
+/// For `#[serde(with)]`: the id of a cluster as text.
+mod cluster_id {
+    use dfs_core::id::ClusterId;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+    pub fn serialize<S: Serializer>(id: &Option<ClusterId>, serializer: S) -> Result<S::Ok, S::Error> {
+        id.map(|id| id.to_string()).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ClusterId>, D::Error> {
+        String::deserialize(deserializer)?.parse().map(Some).map_err(de::Error::custom)
+    }
 }
 
 /// Why a cluster file cannot be used.
@@ -88,18 +151,31 @@ impl ClusterFile {
             return Err(ClusterFileError::NoAddresses { path: file });
         }
         let directory = file.parent().unwrap_or(Path::new(""));
-        for path in [&mut found.ca, &mut found.certificate, &mut found.key] {
-            *path = directory.join(&*path);
+        for pem in [&mut found.ca, &mut found.certificate, &mut found.key] {
+            if let Pem::File(path) = pem {
+                *path = directory.join(&*path);
+            }
         }
-        Ok(found)
+        Ok(ClusterFile { path: file, ..found })
     }
 
-    /// Loads the certificates and the private key from the paths in the cluster file.
+    /// Loads the certificates and the private key. A client with this identity reads the file again regularly.
     ///
     /// # Errors
     /// A certificate or the private key is missing or invalid.
     pub fn identity(&self) -> Result<Identity, IdentityError> {
-        Identity::load(&self.ca, &self.certificate, &self.key)
+        // The process may change its working directory.
+        let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
+        Ok(self.read_identity()?.with_loader(move || Ok(ClusterFile::find(&path)?.read_identity()?)))
+    }
+
+    fn read_identity(&self) -> Result<Identity, IdentityError> {
+        if matches!(self.key, Pem::Text(_)) {
+            check_private(&self.path)?;
+        }
+        let (ca, certificate) =
+            (self.ca.read(IdentityPart::Authority)?, self.certificate.read(IdentityPart::Certificate)?);
+        Identity::from_pem(&ca, &certificate, &self.key.read(IdentityPart::Key)?)
     }
 }
 
@@ -120,15 +196,15 @@ mod tests {
         let found = ClusterFile::find(directory.path());
         let by_file = ClusterFile::find(&directory.path().join(FILE_NAME));
         assert_eq!(found.as_ref().ok(), by_file.as_ref().ok());
-        found.inspect(|found| assert!(found.ca.starts_with(directory.path())))
+        found.inspect(|found| assert!(matches!(&found.ca, Pem::File(ca) if ca.starts_with(directory.path()))))
     }
 
     #[test]
     fn paths_are_relative_to_the_file() {
         let found = find_in(GOOD).unwrap();
         assert_eq!(found.addresses.len(), 2);
-        assert!(found.certificate.ends_with("certs/client.pem"));
-        assert_eq!(found.key, Path::new("/etc/dfs/client.key"));
+        assert!(matches!(found.certificate, Pem::File(path) if path.ends_with("certs/client.pem")));
+        assert_eq!(found.key, Pem::File("/etc/dfs/client.key".into()));
     }
 
     #[test]

@@ -8,11 +8,16 @@ use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
 use dfs_core::id::{OperationId, RequestId};
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{Once, RequestKey};
+use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// For how long the error of an upload waits for its abort.
+const ABORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The state that all operations of a client share.
 #[derive(Debug)]
@@ -58,6 +63,15 @@ impl ClientContext {
         let first_tried = self.leader.time().await?;
         let (id, time) = (RequestId(self.world.entropy.wide_number()), self.world.wall_clock.now().into());
         Ok(RequestKey { id, first_tried, time, operation: self.new_operation(), session: None })
+    }
+
+    /// Gives up an upload that has failed for good, so that it no longer counts against quotas. If the leader does not respond
+    /// soon, the upload is left to expire.
+    pub(crate) async fn abort(&self, request: AbortUpload) {
+        let aborted = timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
+        if !matches!(aborted, Ok(Ok(_))) {
+            tracing::debug!(blob = %request.blob, "could not abort an upload");
+        }
     }
 
     /// Sends a request that takes effect once, however often it has to be repeated. Errors name the `subject`.

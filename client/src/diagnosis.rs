@@ -20,8 +20,7 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
-/// A certificate is a problem from this long before it expires.
-pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+pub use dfs_transport::renewal::EXPIRY_WARNING;
 
 /// The state of a cluster in one word. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]

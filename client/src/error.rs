@@ -13,7 +13,7 @@ use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Commit, CommitTarget, FilePath, FileTarget, UploadTarget};
+use dfs_core::wire::metadata::{Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
@@ -86,8 +86,8 @@ pub enum ClientError {
     /// The available storage nodes are on too few hosts, or in too few racks or zones, for a durable write.
     #[error("{0}")]
     TooFewDomains(DomainShortage),
-    /// The cluster no longer accepts this upload: the upload has expired, or another client has resumed it.
-    #[error("the upload of {name} is gone: another run of it took over, or it expired")]
+    /// The cluster no longer accepts this upload: it has expired or was aborted, or another client has resumed it.
+    #[error("the upload of {name} is gone: another run of it took over, or it expired or was aborted")]
     UploadGone {
         /// Name of the file that was being uploaded.
         name: FileName,
@@ -103,8 +103,11 @@ pub enum ClientError {
     /// The requested cluster settings contradict each other.
     #[error(transparent)]
     Settings(InvalidSettings),
+    /// The request would raise the usage of a directory above its quota.
+    #[error("{0}")]
+    QuotaExceeded(Box<QuotaExcess>),
     /// The cluster refused the request for a reason that has no variant of its own in `ClientError`.
-    #[error("the cluster refused the request: {0}")]
+    #[error("{}", refused(.0))]
     Refused(Refusal),
     /// The metadata leader sent an invalid reply. The text says what is wrong.
     #[error("invalid reply from the metadata leader: {0}")]
@@ -170,8 +173,12 @@ pub enum ErrorKind {
     NotFound,
     /// A file with the requested name already exists.
     AlreadyExists,
-    /// The request is invalid or not allowed.
+    /// The request is invalid or not possible.
     Refused,
+    /// The user lacks a right, or the role of its certificate does not allow the request.
+    Denied,
+    /// A quota is full. Delete files, or have it raised.
+    Quota,
     /// Data cannot be stored or read. The storage nodes need attention.
     Storage,
     /// The cause is on the local machine: a file, a certificate or a socket.
@@ -196,6 +203,15 @@ impl ClientError {
             | ClientError::Refused(Refusal::DirectoryGone)
             | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
             ClientError::NameExists { .. } | ClientError::Replaced { .. } => ErrorKind::AlreadyExists,
+            ClientError::Refused(Refusal::UnknownUser { .. }) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::UserExists { .. }) => ErrorKind::AlreadyExists,
+            ClientError::Refused(
+                Refusal::AccessDenied { .. } | Refusal::NotObserver { .. } | Refusal::NotPermitted | Refusal::Revoked,
+            ) => ErrorKind::Denied,
+            ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
+                ErrorKind::Quota
+            }
+            ClientError::Refused(Refusal::DisksFull { .. }) => ErrorKind::Storage,
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
             | ClientError::Name(_)
@@ -246,6 +262,7 @@ impl ClientError {
             (Refusal::Replaced, Subject::Commit(_)) => ClientError::Replaced { name: subject.name() },
             (Refusal::TooFewNodes { needed, available }, _) => ClientError::TooFewNodes { needed, available },
             (Refusal::TooFewDomains(shortage), _) => ClientError::TooFewDomains(shortage),
+            (Refusal::QuotaExceeded(excess), _) => ClientError::QuotaExceeded(excess),
             (Refusal::Settings(cause), _) => ClientError::Settings(cause),
             (refusal, _) => ClientError::Refused(refusal),
         }
@@ -355,6 +372,18 @@ fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
             format!("no response from {addresses}")
         }
         cause => format!("cannot connect to {addresses}: {cause}"),
+    }
+}
+
+fn refused(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::AccessDenied { .. }
+        | Refusal::DisksFull { .. }
+        | Refusal::NotObserver { .. }
+        | Refusal::UserExists { .. }
+        | Refusal::UnknownUser { .. }
+        | Refusal::UserRemoved { .. } => refusal.to_string(),
+        _ => format!("the cluster refused the request: {refusal}"),
     }
 }
 

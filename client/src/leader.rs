@@ -3,7 +3,7 @@
 use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
 use dfs_core::id::ClusterIdentity;
-use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
+use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS, PURGE_DELAY_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
@@ -18,6 +18,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
+/// For how long an upload waits until the trash of its quota is freed.
+const TRASH_PATIENCE: Duration = Duration::from_millis(3 * PURGE_DELAY_MS);
 
 /// Sends requests to the metadata leader. All operations of a client share one `LeaderClient`.
 #[derive(Debug)]
@@ -107,9 +109,10 @@ impl LeaderClient {
 
     fn patience(&self, cause: &CallError) -> Duration {
         match cause {
-            CallError::Refused(Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_)) => {
+            CallError::Refused(Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) | Refusal::DisksFull { .. }) => {
                 self.settings.too_few_nodes_timeout
             }
+            CallError::Refused(Refusal::TrashFull) => TRASH_PATIENCE,
             _ if self.leader.was_reached() => self.settings.operation_timeout,
             _ => self.settings.connect_timeout,
         }

@@ -32,6 +32,7 @@
 //!
 //! Deliberately absent: actors, databases, and everything that only the command line needs.
 
+mod access;
 mod admin;
 mod client;
 pub mod cluster;
@@ -56,9 +57,11 @@ mod source;
 mod sparse;
 mod tree;
 mod upload;
+mod usage;
 mod verification;
 mod writer;
 
+pub use access::{Grants, Users};
 pub use admin::{Admin, ClusterNodes, DrainProgress, MemberDescriptions};
 pub use client::Client;
 pub use copying::CopiedFiles;
@@ -83,6 +86,6 @@ pub use dfs_core::name::{FileName, NameBytes};
 pub use dfs_core::range::ByteRange;
 pub use dfs_core::time::WallTime;
 pub use dfs_core::unit::ChunkSize;
-pub use dfs_core::wire::metadata::{FileInfo, FilePath, FileTarget};
+pub use dfs_core::wire::metadata::{FileInfo, FilePath, FileTarget, Principal, Right, Rights};
 pub use dfs_transport::identity::Identity;
 pub use dfs_transport::world::World;

@@ -8,6 +8,7 @@
 //!
 //! Deliberately absent: requests to the cluster, and tables for terminals.
 
+mod access;
 mod diagnosis;
 mod event;
 mod file;
@@ -20,8 +21,10 @@ mod settings;
 mod status;
 mod timestamp;
 mod transfer;
+mod usage;
 mod verify;
 
+pub use access::*;
 pub use diagnosis::*;
 pub use event::*;
 pub use file::*;
@@ -34,4 +37,5 @@ pub use settings::*;
 pub use status::*;
 pub use timestamp::rfc3339;
 pub use transfer::*;
+pub use usage::*;
 pub use verify::*;

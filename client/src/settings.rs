@@ -1,5 +1,6 @@
 //! The timeouts, the bandwidth and the local address of a client.
 
+use dfs_core::id::ClusterId;
 use dfs_core::limit::COMMIT_WAIT_MS;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -11,6 +12,8 @@ use std::time::Duration;
 pub struct ClientSettings {
     /// Local address from which the client sends. `None` chooses any free port.
     pub listen: Option<SocketAddr>,
+    /// The id of the cluster. If present, the client refuses nodes of other clusters that have the same authority.
+    pub cluster: Option<ClusterId>,
     /// Limit on the contents of files that all transfers together send per second, and on those that they receive.
     pub bytes_per_second_max: Option<NonZeroU64>,
     /// Timeout of a request while no metadata node has ever responded to this client.
@@ -43,6 +46,7 @@ impl Default for ClientSettings {
     fn default() -> Self {
         ClientSettings {
             listen: None,
+            cluster: None,
             bytes_per_second_max: None,
             connect_timeout: Duration::from_secs(5),
             operation_timeout: Duration::from_secs(30),

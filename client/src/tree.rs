@@ -9,13 +9,14 @@ use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, Sessi
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LOCATE_PAGE_MAX};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::range::FileSpan;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AttributeChange, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExchangeNames, ExtendedChange,
-    Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, GroupPage, ListDeleted, ListEntry,
-    ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink, MoveName, MovedName, Once, OpenEntry,
-    OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes, SetReplication,
-    ShowReplication, StatFile, UploadList,
+    Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, FoundEntry, GroupPage, ListDeleted,
+    ListEntry, ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink, MoveName, MovedName, Once,
+    OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes,
+    SetReplication, ShowReplication, StatFile, UploadList,
 };
 use futures_util::{TryStreamExt, stream};
 use std::ops::Range;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 /// The operations on the names of a cluster. They need only the metadata leader. See [`Client::tree`](crate::Client::tree).
 #[derive(Clone, Debug)]
 pub struct Tree {
-    client: Arc<ClientContext>,
+    pub(crate) client: Arc<ClientContext>,
     /// The operation of all changes. If absent, each call is an operation of its own.
     operation: Option<OperationId>,
     session: Option<SessionId>,
@@ -53,7 +54,11 @@ impl Tree {
     }
 
     /// Sends a request that takes effect once, however often it has to be repeated.
-    async fn ask_once<R>(&self, request: R, subject: Subject<'_>) -> Result<<Once<R> as Request>::Reply, ClientError>
+    pub(crate) async fn ask_once<R>(
+        &self,
+        request: R,
+        subject: Subject<'_>,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
     where
         Once<R>: Request,
     {
@@ -202,7 +207,8 @@ impl Tree {
         self.ask_once(request, Subject::Move { from: &FileTarget::Inode(inode), to: &to }).await
     }
 
-    /// Copies a file to a new inode. No data is transferred: both files use the same chunks.
+    /// Copies a file to a new inode. No data is transferred: both files use the same chunks. The exception is a file that was
+    /// edited, if the copy has other grants or another quota.
     ///
     /// # Errors
     /// `from` does not exist, `to` exists and must not be replaced, or `replace` is [`Replace::Append`].
@@ -224,7 +230,12 @@ impl Tree {
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
         let writer = FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
-        Ok(writer.write(&mut FileCopy::new(self, source, to.into(), replace)).await?.file)
+        let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
+        match writer.write(&mut copy).await {
+            Err(ClientError::Refused(Refusal::CrossesMark)) => copy.transfer_bytes().await?,
+            copied => return Ok(copied?.file),
+        }
+        Ok(Box::pin(writer.write(&mut copy)).await?.file)
     }
 
     /// Returns all extents of a revision of a file, in file order.
@@ -261,6 +272,11 @@ impl Tree {
 
     /// Returns the file or directory with this name or id, if there is one.
     pub async fn find(&self, target: impl Into<FileTarget>) -> Result<Option<ListEntry>, ClientError> {
+        Ok(self.find_with_rights(target).await?.entry)
+    }
+
+    /// Like [`Tree::find`], and also returns the rights that this client has there.
+    pub async fn find_with_rights(&self, target: impl Into<FileTarget>) -> Result<FoundEntry, ClientError> {
         let request = FindEntry { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }

@@ -27,7 +27,7 @@ pub use request::{Resume, StageRequest, UploadRequest};
 pub use staged::StagedUpload;
 
 use crate::context::ClientContext;
-use crate::error::{ClientError, Subject, TransferFailure};
+use crate::error::{ClientError, ErrorKind, Subject, TransferFailure};
 use crate::memory::MemoryBudget;
 use crate::progress::{AlreadyStored, Progress};
 use crate::settings::PARALLEL_MAX;
@@ -39,7 +39,8 @@ use dfs_core::id::{BlobNumber, ChunkIndex, UploadNonce};
 use dfs_core::time::FileTime;
 use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
-    CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement, ResumeUpload, UploadTarget, UploadedBytes,
+    AbortUpload, CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement, ResumeUpload, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::world::Stopwatch;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture};
@@ -63,9 +64,9 @@ pub(crate) async fn stage<S: Source>(
     request: StageRequest<'_>,
 ) -> Result<StagedUpload, ClientError> {
     let mut stager = Stager::new(client, source, request);
-    let staged = stager.stage().await?;
-    stager.finish();
-    Ok(staged)
+    let staged = stager.stage().await;
+    stager.finish(staged.as_ref().err()).await;
+    staged
 }
 
 /// Makes the bytes of one source durable. It keeps a small source in memory, and can upload it a second time.
@@ -78,6 +79,8 @@ pub(crate) struct Stager<'a, S> {
     chunker: Option<Chunker<S>>,
     /// The only chunk of a source that was staged as a small blob.
     small: Option<Chunk>,
+    /// Aborts the open upload, once there is one.
+    opened: Option<AbortUpload>,
 }
 
 impl<'a, S: Source> Stager<'a, S> {
@@ -85,7 +88,7 @@ impl<'a, S: Source> Stager<'a, S> {
         let request = StageRequest { parallel: request.parallel.clamp(1, PARALLEL_MAX), ..request };
         let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, request.parallel + AHEAD));
         let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
-        Stager { client, request, said, chunker: Some(chunker), small: None }
+        Stager { client, request, said, chunker: Some(chunker), small: None, opened: None }
     }
 
     /// Returns true if [`Stager::stage`] can be called once more after it has succeeded.
@@ -117,10 +120,26 @@ impl<'a, S: Source> Stager<'a, S> {
         Box::pin(self.send(chunker, first)).await
     }
 
-    /// Reports the progress of a small source, once it is certain that it is not uploaded again.
-    pub(crate) fn finish(self) {
-        if let Some(chunk) = self.small {
-            self.request.progress.advanced(chunk.sums.length.into());
+    /// Ends the work. Without an `error`, reports the progress of a small source, because it is not uploaded again. Otherwise
+    /// aborts the upload if it has failed for good.
+    pub(crate) async fn finish(self, error: Option<&ClientError>) {
+        match (error, &self.small, self.opened) {
+            (None, Some(chunk), _) => self.request.progress.advanced(chunk.sums.length.into()),
+            (Some(error), _, Some(upload)) if self.fails_for_good(error) => self.client.abort(upload).await,
+            _ => {}
+        }
+    }
+
+    /// Returns true if no later run should resume the upload after this error, and the leader can be told so.
+    fn fails_for_good(&self, error: &ClientError) -> bool {
+        let StageRequest { source_time, chunk_size, resume, .. } = self.request;
+        let is_resumable = source_time.is_some() && self.said > Some(chunk_size.bytes().into());
+        match error.kind() {
+            // The commit may still take effect.
+            ErrorKind::Unavailable => false,
+            ErrorKind::Quota => true,
+            ErrorKind::Changed => !is_resumable || resume != Resume::AnyTime,
+            _ => !is_resumable,
         }
     }
 
@@ -142,6 +161,7 @@ impl<'a, S: Source> Stager<'a, S> {
         };
         let opened = OpenedUpload::new(client, request, (said, Some(first.sums.checksum())), size_hint).await?;
         let OpenedUpload { blob, nonce, first_group, resume_state, interrupted } = opened;
+        self.opened = Some(AbortUpload { blob, nonce: Some(nonce) });
         let resume_state = Arc::new(resume_state);
 
         let chunks_total = said.map(|size| request.chunk_size.chunk_count(size));

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `CopiesPending` | waits while repair makes progress, and sends the same commit |
 //! | `Replaced`, `NameExists` | calls [`FileChange::rebase`], and plans again |
-//! | [the upload is lost](ClientError::needs_new_upload) | calls [`FileChange::discard_upload`], pauses, and plans again |
+//! | [the upload is lost](ClientError::needs_new_upload) | calls [`FileChange::discard_upload`], aborts it, pauses, and plans again |
 //! | `TooManyExtents` | merges these extents, or removes them if the commit would, and plans again |
 //!
 //! At most one commit of a write takes effect, because all have the same request id ([`tries`]).
@@ -143,7 +143,7 @@ impl<'a> FileWriter<'a> {
             // The commit needs the cluster time, which costs no round trip of its own here. The boxes keep this future small.
             let refresh = async { client.leader.refresh_time().await.map_err(C::error) };
             let (staged, ()) = tokio::try_join!(biased; Box::pin(change.stage(&mut planned)), refresh)?;
-            let commit = planned.with_upload(staged.into_bytes());
+            let commit = planned.with_upload(staged.clone().into_bytes());
             let error = match Box::pin(self.commit(&commit, operation, tries)).await {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
@@ -154,7 +154,10 @@ impl<'a> FileWriter<'a> {
             let is_conflict = matches!(error, ClientError::Replaced { .. } | ClientError::NameExists { .. });
             match error {
                 _ if is_conflict => change.rebase(error).await?,
-                _ if error.needs_new_upload() => change.discard_upload(error)?,
+                _ if error.needs_new_upload() => {
+                    change.discard_upload(error)?;
+                    staged.abort(client).await;
+                }
                 ClientError::Refused(Refusal::TooManyExtents { span })
                     if matches!(commit.mode, CommitMode::InPlace | CommitMode::Append) =>
                 {

@@ -17,6 +17,12 @@ pub struct InvalidId {
     expected: &'static str,
 }
 
+fn parse_hexadecimal(text: &str, kind: &'static str) -> Result<u128, InvalidId> {
+    let well_formed = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let number = u128::from_str_radix(text, 16).ok().filter(|_| well_formed);
+    number.ok_or_else(|| InvalidId { kind, text: text.to_owned(), expected: "32 hexadecimal digits" })
+}
+
 macro_rules! hexadecimal_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
@@ -39,12 +45,7 @@ macro_rules! hexadecimal_id {
             type Err = InvalidId;
 
             fn from_str(text: &str) -> Result<Self, InvalidId> {
-                let well_formed = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-                u128::from_str_radix(text, 16)
-                    .ok()
-                    .filter(|_| well_formed)
-                    .map($name)
-                    .ok_or_else(|| InvalidId { kind: $kind, text: text.to_owned(), expected: "32 hexadecimal digits" })
+                parse_hexadecimal(text, $kind).map($name)
             }
         }
     };
@@ -99,6 +100,30 @@ hexadecimal_id!(
     /// its registration without further effect.
     BootId, "boot id"
 );
+
+/// Identifies the key of a certificate: the first half of the SHA-256 of its `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct KeyId(pub [u8; 16]);
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+impl fmt::Debug for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "KeyId({self})")
+    }
+}
+
+impl FromStr for KeyId {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        parse_hexadecimal(text, "key id").map(|number| KeyId(number.to_be_bytes()))
+    }
+}
 
 /// Identifies a history of a cluster's metadata. `dfs-cli meta recover` begins a new one, because it may lose changes.
 ///

@@ -28,6 +28,7 @@ pub mod model;
 pub mod name;
 pub mod placement;
 pub mod position;
+pub mod prepared;
 pub mod quorum;
 pub mod range;
 pub mod refusal;

@@ -101,6 +101,12 @@ pub const GROUPS_AHEAD_MAX: u32 = 256;
 /// Maximum size in bytes of the chunks that have storage nodes and are not reported yet, in all open uploads of one user. Quotas
 /// do not see these chunks. Administrators have no limit.
 pub const UNREPORTED_BYTES_MAX: u64 = 64 << 30;
+/// Maximum number of small files that one user has prepared and not stored yet. Further ones need an open upload.
+pub const PREPARED_BLOBS_MAX: usize = 4096;
+/// The part of a quota from which it counts as nearly full, in percent.
+pub const QUOTA_NEARLY_FULL_PERCENT: u64 = 90;
+/// Maximum number of entries that one request to check the sums of usage reads.
+pub const RECOUNTED_ENTRIES_MAX: usize = 4096;
 /// Maximum number of open uploads of one file name that are listed and can be resumed. If there are more, the oldest
 /// are left out. They can still be committed.
 pub const OPEN_UPLOADS_PER_NAME_MAX: usize = 256;
@@ -145,7 +151,23 @@ pub const DISPLACED_BYTES_PER_BACKUP: RangeInclusive<u64> = (1 << 20)..=(4 << 30
 pub const DISPLACED_PART_PER_BACKUP: u64 = 16;
 /// Time after its removal for which a purged file stays, in milliseconds. A mount may not yet know that it was removed.
 pub const PURGE_DELAY_MS: u64 = 60 * 1000;
-/// Maximum number of sessions of a cluster.
+/// Maximum length of the name of a user or group, in bytes.
+pub const PRINCIPAL_NAME_BYTES_MAX: usize = 64;
+/// Maximum number of groups of one user.
+pub const USER_GROUPS_MAX: usize = 32;
+/// Maximum number of users that one request adds to a group, or removes from it.
+pub const CHANGED_MEMBERS_MAX: usize = 256;
+/// Maximum number of grants on one directory.
+pub const DIRECTORY_GRANTS_MAX: usize = 64;
+/// Maximum number of further names of a file at which a request with its id is judged.
+pub const JUDGED_LINKS_MAX: usize = 64;
+/// Maximum number of grants and directories that one request reads to find the ways to the grants of its caller.
+pub const WAY_READS_MAX: usize = 4096;
+/// Maximum number of items of the trash that a purge passes over because its caller may not purge them.
+pub const PURGE_PASSED_MAX: usize = 4096;
+/// Time after which a token to read chunks expires, in milliseconds. A withdrawn grant ends at storage nodes this much later.
+pub const READ_TOKEN_MS: u64 = 15 * 60 * 1000;
+/// Maximum number of sessions of a cluster. A user can open one while it has fewer than are left.
 pub const SESSIONS_MAX: u64 = 16 * 1024;
 /// Maximum size of the text with which a client describes its session, in bytes.
 pub const SESSION_LABEL_BYTES_MAX: usize = 512;
@@ -181,8 +203,14 @@ pub const UPLOADS_CHECKED_AT_ONCE: usize = 256;
 pub const RECEIPTS_KEPT_MAX: u64 = 100_000;
 /// Maximum number of groups whose number of copies one log entry changes: 4 TiB with the default chunk size.
 pub const REPLICATED_GROUPS_MAX: u64 = 65_536;
+/// Maximum number of entries in the revocation list. Every node has the list in memory.
+pub const REVOCATIONS_MAX: u64 = 100_000;
+/// Maximum number of entries of the revocation list in a log entry or a reply.
+pub const REVOCATIONS_PAGE_MAX: usize = 1024;
 /// Maximum number of events that the metadata keeps.
 pub const EVENTS_KEPT_MAX: u64 = 10_000;
+/// Maximum size of the name of a file or directory in an event, in bytes. Longer ones are cut.
+pub const EVENT_NAME_BYTES_MAX: usize = 1024;
 /// Maximum number of events in a log entry or a reply.
 pub const EVENTS_PAGE_MAX: usize = 128;
 /// Maximum number of receipts or chunk groups that repair reads from the state at once.
@@ -415,6 +443,7 @@ const _: () = {
     // A repeated request finds the record of the file that the first one has stored, even if it was deleted at once.
     assert!(PURGE_DELAY_MS < DISPLACED_KEPT_MS && DISPLACED_KEPT_MS <= DELETE_GRACE_MIN_MS);
     assert!(COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS, "a commit outlasts a lost repair order");
+    assert!(EVENTS_PAGE_MAX * (EVENT_NAME_BYTES_MAX + 512) < COMMAND_BYTES_MAX, "a page of events fits the log");
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
     assert!(
         DELETED_NAMES_BYTES + NAME_BYTES_MAX + DELETED_FILES_MAX * 32 < COMMAND_BYTES_MAX,
@@ -451,6 +480,7 @@ const _: () = {
         COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * 64 + NAMES_PER_CONTENT_MAX * NAME_BYTES_MAX + LIST_PAGE_BYTES_MAX
             < MESSAGE_BYTES_MAX
     );
+    assert!(REVOCATIONS_PAGE_MAX * 128 < COMMAND_BYTES_MAX, "a page of the longest names fits the log");
     assert!(EXTENTS_PAGE_MAX * 64 < MESSAGE_BYTES_MAX);
     assert!(COMMIT_RANGES_MAX * 16 + NAME_BYTES_MAX < COMMAND_BYTES_MAX * 3 / 4, "a commit fits the log");
     assert!(RANGE_EXTENTS_CROWDED.is_multiple_of(CROWDED_REPORT_EXTENTS) && RANGE_EXTENTS_CROWDED < RANGE_EXTENTS_MAX);

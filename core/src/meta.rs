@@ -6,9 +6,11 @@
 //! chosen storage nodes. `apply` checks these values.
 //!
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `replica`, `upkeep`, `log`.
+//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `replica`, `access`, `upkeep`, `log`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
+//!
+//! **Rights.** `apply` checks the caller of each entry. The queries of clients are the methods of [`Access`], which check theirs.
 //!
 //! **Copies and stores.** A *store* is the data directory of a storage node. The record of a node has a *generation*,
 //! which increases when the node registers with another store. Each recorded copy has the generation of its store, and
@@ -23,6 +25,7 @@
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
 
+mod access;
 mod blob;
 mod cluster;
 mod commit;
@@ -40,40 +43,34 @@ mod upkeep;
 #[cfg(test)]
 mod tests;
 
-pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed, allocation_state};
+pub use access::Access;
+pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
-pub use cluster::event::{RecordEvents, events};
+pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::membership::{Initialise, RegisterNode};
 pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret};
 pub use cluster::request::{RecordRequest, was_executed};
+pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
 pub use cluster::storage_nodes::StorageNodes;
 pub use commit::checked::{CheckedCommit, CheckedUpload};
-pub use commit::open_upload::list_uploads;
-pub use commit::resume::{OpenGroup, TakeOverUpload, locate_upload, resumption_state};
-pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, preparation_state, small_file_placement};
-pub use commit::upload::{CreateUpload, CreatedUpload, creation_state};
-pub use inode::content::{list_extents, locate};
+pub use commit::resume::{OpenGroup, TakeOverUpload};
+pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
+pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
-pub use replica::copy_count::{count_copies, degraded_files};
 pub use replica::group_facts::{chunk_facts, group_facts};
 pub use replica::inventory::check_inventory;
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::surplus::UncountCopies;
-pub use session::claim::{find_conflict, find_unlinked, list_claims};
-pub use session::lifetime::{all_sessions, list_sessions, session_lease};
+pub use session::lifetime::all_sessions;
 pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
-pub use tree::attribute::{find_entry, stat};
-pub use tree::deleted::list_deleted;
-pub use tree::level::list_level;
-pub use tree::listing::list;
-pub use tree::replication::show_replication;
+pub use tree::usage::WriteLimits;
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
 

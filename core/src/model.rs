@@ -6,6 +6,7 @@
 //! Messages carry these values, and [`wire`](crate::wire) exports them next to the requests. The reverse never happens: nothing that
 //! is logged or stored contains a type of `wire`. If only the protocol has to change, add a type there, and convert it.
 
+pub(crate) mod access;
 pub(crate) mod attribute;
 pub(crate) mod cluster;
 pub(crate) mod commit;
@@ -17,9 +18,11 @@ pub(crate) mod quota;
 pub(crate) mod replica;
 pub(crate) mod replication;
 pub(crate) mod request_key;
+pub(crate) mod revocation;
 pub(crate) mod session;
 pub(crate) mod upload;
 
+pub use access::*;
 pub use attribute::*;
 pub use cluster::*;
 pub use commit::*;
@@ -31,5 +34,6 @@ pub use quota::*;
 pub use replica::*;
 pub use replication::*;
 pub use request_key::*;
+pub use revocation::*;
 pub use session::*;
 pub use upload::*;

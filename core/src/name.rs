@@ -6,7 +6,7 @@ mod bytes;
 
 pub use bytes::NameBytes;
 
-use crate::id::InodeId;
+use crate::id::{BlobNumber, InodeId};
 use crate::limit::{COMPONENT_BYTES_MAX, DEPTH_MAX, NAME_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -80,6 +80,12 @@ impl FileName {
     #[must_use]
     pub fn of_nameless(inode: InodeId) -> FileName {
         FileName(format!("#{inode}").into())
+    }
+
+    /// Returns what is shown for an upload whose name is hidden, such as `#upload-17`.
+    #[must_use]
+    pub fn of_upload(blob: BlobNumber) -> FileName {
+        FileName(format!("#upload-{blob}").into())
     }
 
     /// Returns the whole name as bytes.

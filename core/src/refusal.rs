@@ -6,8 +6,9 @@
 //! Once released, variants can only be added at the end, because their order is the wire format.
 
 use crate::id::{Epoch, NodeId};
-use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
-use crate::model::QuotaExcess;
+use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
+use crate::model::{QuotaExcess, Right};
+use crate::name::NameBytes;
 use crate::quorum::DomainShortage;
 use crate::range::FileSpan;
 use crate::settings::InvalidSettings;
@@ -80,6 +81,16 @@ pub enum Refusal {
     /// The available storage nodes are in too few failure domains for a durable write.
     #[error("{0}")]
     TooFewDomains(DomainShortage),
+    /// Too few storage nodes can take a durable write, and some refuse chunks because their disks are full.
+    #[error(
+        "the disks are full: {full} of {nodes} storage nodes have no room, and the others are too few for a durable write"
+    )]
+    DisksFull {
+        /// Number of storage nodes whose disks are full.
+        full: u32,
+        /// Number of storage nodes that stay in the cluster.
+        nodes: u32,
+    },
     /// The upload does not exist, was deleted, has expired, or was taken over by another client.
     #[error("the upload no longer exists")]
     UploadGone,
@@ -222,11 +233,20 @@ pub enum Refusal {
     /// a new token.
     #[error("the token does not permit this request")]
     TokenInvalid,
+    /// The key of the sender was revoked, or its user was removed.
+    #[error("this certificate was revoked, or its user was removed")]
+    Revoked,
+    /// An admin cannot revoke the own name or key. So the last admin cannot be revoked.
+    #[error("you cannot lock yourself out; use the certificate of another admin")]
+    OwnAccess,
+    /// The revocation list has [`REVOCATIONS_MAX`](crate::limit::REVOCATIONS_MAX) entries.
+    #[error("the revocation list is full")]
+    TooManyRevocations,
     /// The cluster has no storage node with this id.
     #[error("there is no such storage node")]
     UnknownNode,
-    /// An operator has removed this storage node from the cluster.
-    #[error("this storage node was removed from the cluster")]
+    /// An operator has removed this node from the cluster. Its number is barred, whatever its disk has.
+    #[error("this node was removed from the cluster; `dfs-cli nodes activate` takes a storage node back")]
     NodeRemoved,
     /// Without this storage node, too few would be left for the default number of copies.
     #[error("{replication} copies need {replication} storage nodes, and only {left} would be left")]
@@ -290,9 +310,55 @@ pub enum Refusal {
     /// The names or the blobs of a file would be below different marked directories. Copy the bytes instead.
     #[error("source and target have different grants or quotas, so they cannot share a file")]
     CrossesMark,
-    /// Only a directory can have a quota.
+    /// Only a directory can have a quota or grants.
     #[error("this is not a directory")]
     NotDirectory,
+    /// The caller lacks a right. This does not say whether the name exists.
+    #[error("access denied: {user} lacks the right `{right}` on {}", name.or_root())]
+    AccessDenied {
+        /// The name of the caller.
+        user: Box<str>,
+        /// One of the rights that it lacks.
+        right: Right,
+        /// The name in the request, or its directory; empty for the root.
+        name: NameBytes,
+    },
+    /// The request shows the state of the cluster.
+    #[error("access denied: {user} is not in the group `observers`, which may see the state of the cluster")]
+    NotObserver {
+        /// The name of the caller.
+        user: String,
+    },
+    /// A user with this name was added before.
+    #[error("the user {user} already exists")]
+    UserExists {
+        /// The name.
+        user: String,
+    },
+    /// No user with this name was added.
+    #[error("there is no user {user}")]
+    UnknownUser {
+        /// The name.
+        user: String,
+    },
+    /// The request names a user that was removed.
+    #[error("the user {user} was removed, and its name cannot be used again")]
+    UserRemoved {
+        /// The name.
+        user: String,
+    },
+    /// A user would be in more than [`USER_GROUPS_MAX`] groups.
+    #[error("{user} cannot be in more than {USER_GROUPS_MAX} groups")]
+    TooManyGroups {
+        /// The name of the user.
+        user: String,
+    },
+    /// The members of `everyone` and `anonymous` are fixed.
+    #[error("the members of this built-in group cannot be changed")]
+    BuiltInGroup,
+    /// A directory would have more than [`DIRECTORY_GRANTS_MAX`] grants.
+    #[error("a directory cannot have more than {DIRECTORY_GRANTS_MAX} grants")]
+    TooManyGrants,
 }
 
 impl Refusal {
@@ -307,6 +373,7 @@ impl Refusal {
                 | Refusal::DeadlineExceeded
                 | Refusal::TooFewNodes { .. }
                 | Refusal::TooFewDomains(_)
+                | Refusal::DisksFull { .. }
                 | Refusal::TooFewCopies { .. }
                 | Refusal::CopiesNotSpread { .. }
                 | Refusal::WriteInProgress

@@ -32,8 +32,8 @@ pub struct ClusterSettings {
     pub upload_expiry_ms: u64,
     /// Interval between backups of the metadata on storage nodes, in milliseconds.
     pub backup_interval_ms: u64,
-    /// Time after which a token expires, in milliseconds of cluster time. Clients then ask the metadata leader for a new
-    /// one.
+    /// Time after which a token to write expires, in milliseconds of cluster time. Clients then ask the metadata leader for
+    /// a new one. Tokens to read last [`READ_TOKEN_MS`](crate::limit::READ_TOKEN_MS).
     pub token_lifetime_ms: u64,
     /// Time for which deleted and replaced files can be restored, in milliseconds of cluster time.
     pub delete_grace_ms: u64,

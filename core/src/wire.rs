@@ -15,10 +15,10 @@ pub mod request;
 
 pub use crate::encoding::{decode, encode};
 pub use crate::model::NodeAddress;
-pub use request::{Request, RequestRow, RequestTable};
+pub use request::{Request, RequestRow, RequestTable, Requirement};
 
 /// The protocol versions that this build supports, from the oldest to the newest.
-pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 12..=12;
+pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 13..=13;
 
 /// A group of related requests. Each request on the network contains the number of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

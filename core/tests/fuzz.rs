@@ -39,7 +39,11 @@ const CALLS: &[Call] = calls! {
     Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
     DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
     FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,
+    Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
+    Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
     WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
+    Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
+    ShowGrants,
 };
 
 /// The messages that are on a stream between a request and its reply, or in place of the reply.

@@ -3,6 +3,7 @@
 //!
 //! Only this crate uses openraft and fjall. It knows no actors, so it can be tested and simulated without them.
 
+pub mod audit;
 mod batcher;
 pub mod chunk_store;
 pub mod disk;
@@ -10,3 +11,4 @@ pub mod histogram;
 pub mod key_value;
 pub mod raft;
 pub mod report_outbox;
+pub mod revocation_file;

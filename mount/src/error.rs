@@ -88,10 +88,10 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::LinkToDirectory) => Errno::PERM,
         ClientError::Refused(Refusal::TooManyLinks) => Errno::MLINK,
         ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
-        ClientError::Refused(Refusal::QuotaExceeded(_) | Refusal::TrashFull | Refusal::TooManyUploads) => Errno::DQUOT,
+        error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
         ClientError::Refused(Refusal::TooManyLocks) => Errno::NOLCK,
-        ClientError::Refused(Refusal::NotPermitted) => Errno::ACCESS,
+        error if error.kind() == ErrorKind::Denied => Errno::ACCESS,
         error => {
             tracing::warn!(%error, "an operation fails with EIO");
             Errno::IO

@@ -106,9 +106,9 @@ impl FileSystem {
         self.volume.store_all().await
     }
 
-    /// Returns the size of the cluster.
-    pub async fn space(&self) -> Result<SpaceUse, Errno> {
-        self.volume.space().await
+    /// Returns the size of the nearest quota above an inode, or else of the cluster: statfs(2).
+    pub async fn space(&self, inode: InodeNumber) -> Result<SpaceUse, Errno> {
+        self.volume.space(&*self.inode(inode).await?).await
     }
 
     /// Finds a name in a directory.

@@ -172,8 +172,10 @@ pub struct SpaceUse {
     pub total_bytes: u64,
     /// The free bytes.
     pub free_bytes: u64,
-    /// The number of files in the cluster.
+    /// The number of files below the quota, or in the cluster.
     pub files: u64,
+    /// The number of files that quotas still allow; absent if none limits them.
+    pub free_files: Option<u64>,
 }
 
 /// The caches of a kernel. The calls may block until other requests have ended, so they run on a worker thread.

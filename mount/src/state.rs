@@ -10,7 +10,7 @@ pub use copy::CopiedRange;
 
 use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
-use dfs_client::{FileInfo, FilePath, FileSnapshot, InodeId, SessionId};
+use dfs_client::{FileInfo, FilePath, FileSnapshot, InodeId, Rights, SessionId};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, FileType, ListEntry};
 use std::fs::File;
@@ -94,6 +94,8 @@ pub struct InodeState {
     pub links: u32,
     /// The directory that contains this directory, or in which this new file was created.
     pub parent: InodeId,
+    /// The rights of the mount's user, as last reported. Empty if none were reported yet.
+    pub rights: Rights,
     /// True if the cluster did not have the inode at the last request.
     pub is_gone: bool,
     pub handles: u32,
@@ -138,6 +140,7 @@ impl InodeState {
             touched: Some(attributes.modified),
             links: 1,
             parent: id,
+            rights: Rights::NONE,
             is_gone: false,
             handles: 0,
             writers: 0,

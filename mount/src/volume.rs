@@ -37,10 +37,10 @@ use crate::operation::OperationTable;
 use crate::state::InodeState;
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountStatus, WrittenBytes};
-use dfs_client::{Client, ClientError, FileTarget, InodeId, World};
+use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
 use dfs_core::id::History;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileOwner, ListEntry};
+use dfs_core::wire::metadata::{FileOwner, FoundEntry, ListEntry};
 use dfs_transport::world::Lane;
 use futures_util::future::join_all;
 use handle::HandleTable;
@@ -104,9 +104,11 @@ impl Volume {
         client.admin().who_leads().await?;
         let (target, asked) =
             (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
-        let root = match (client.tree().find(target.clone()).await?, &settings.prefix) {
+        let FoundEntry { entry, rights } = client.tree().find_with_rights(target.clone()).await?;
+        let can_change = rights.has(Right::Write) && !settings.is_read_only;
+        let mut root = match (entry, &settings.prefix) {
             // Otherwise the mounted directory would disappear with its last file.
-            (Some(ListEntry::Directory(found)), _) if !found.is_kept && !settings.is_read_only => {
+            (Some(ListEntry::Directory(found)), _) if !found.is_kept && can_change => {
                 let kept =
                     client.tree().set_attributes(FileTarget::Inode(found.inode), Default::default(), None).await?;
                 InodeState::found(&kept, asked)
@@ -115,6 +117,7 @@ impl Volume {
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
+        root.rights = rights;
         let (live, mut inodes) = (LiveInodes::new(root.id), InodeCache::new(settings.inode_cache_bytes));
         inodes.remember(&live.create(root), 1);
         Ok(Arc::new(Volume {

@@ -16,6 +16,7 @@ mod recovery;
 pub mod settings;
 mod tree;
 
+pub use dfs_engine::audit::AUDIT_TARGET;
 pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};

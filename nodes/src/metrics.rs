@@ -4,6 +4,7 @@
 //! and units follow Prometheus' conventions: base units, and `_total` for counters. There is no global registry, so
 //! several nodes can run in one process.
 
+mod quota;
 mod snapshot;
 
 use crate::parts::{NodeParts, RoleParts};
@@ -43,6 +44,7 @@ impl NodeParts {
                 raft(&mut metrics, &namespace.raft);
                 if namespace.raft.is_leader() {
                     cluster(&mut metrics, namespace).await;
+                    quota::add(&mut metrics, namespace).await;
                 }
             }
             RoleParts::Storage(heartbeat, _) => {

@@ -6,8 +6,9 @@ use crate::settings::{NodeSettings, RoleSettings};
 use crate::tree;
 use dfs_actors::metadata::event_log::EventLog;
 use dfs_actors::metadata::namespace::{IdPool, NamespaceArguments};
-use dfs_actors::metadata::node_watcher::{FreedSpace, WatcherHandle};
+use dfs_actors::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use dfs_actors::metadata::repair_scheduler::RepairHandle;
+use dfs_actors::metadata::revocation_follower::RevocationFollower;
 use dfs_actors::metadata::session_watcher::SessionHandle;
 use dfs_actors::runtime::listener::Gate;
 use dfs_actors::runtime::meter::Meter;
@@ -15,6 +16,7 @@ use dfs_actors::runtime::supervisor::{GaveUp, Supervisor, TreeStatus};
 use dfs_actors::storage::backup_actor::{BackupArguments, BackupHandle};
 use dfs_actors::storage::heartbeat::{HeartbeatArguments, HeartbeatHandle};
 use dfs_actors::storage::replicator::ReplicatorHandle;
+use dfs_actors::storage::revocation_keeper::RevocationKeeper;
 use dfs_actors::storage::scrub_actor::ScrubHandle;
 use dfs_actors::storage::storage_node::{ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode};
 use dfs_core::build::Build;
@@ -206,12 +208,14 @@ impl Opening<'_> {
         let raft = RaftEngine::open(open).await?;
         Ok(RoleParts::Metadata(NamespaceArguments {
             scope: world.scope.clone(),
+            revocations: RevocationFollower::new(raft.clone(), endpoint.clone()),
             raft,
             endpoint: endpoint.clone(),
             watcher: WatcherHandle::default(),
             repair: RepairHandle::default(),
             sessions: SessionHandle::default(),
             freed: FreedSpace::default(),
+            backups: BackupNodes::default(),
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
             events: EventLog::new(world.wall_clock.clone()),
@@ -251,6 +255,7 @@ impl Opening<'_> {
             traffic: Arc::default(),
             time: LastClusterTime::default(),
         };
+        let revocations = RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
         let backups = BackupArguments {
             handle: BackupHandle::default(),
             scope: scope.clone(),
@@ -268,6 +273,7 @@ impl Opening<'_> {
             handle: HeartbeatHandle::default(),
             may_replace,
             backups: backups.handle.clone(),
+            revocations: Arc::new(revocations),
             scrub: ScrubHandle::default(),
             node,
             endpoint: endpoint.clone(),

@@ -104,6 +104,8 @@ pub const SETTINGS: &[Setting] = &[
         bounds: "error, warn, info, debug or trace; or a list such as info,dfs_actors=debug", about: "log level" },
     Setting { key: "log_format", roles: NODES, default: "text", bounds: "text or json",
         about: "format of the log on standard error, one event per line" },
+    Setting { key: "audit_log", roles: &[Role::Metadata], default: "none", bounds: "path of a file",
+        about: "file that gets one line of JSON for each change and each refused request" },
 ];
 
 impl Setting {
@@ -216,6 +218,8 @@ pub struct NodeSettings {
     pub log_level: LogFilter,
     /// The format of log lines on standard error.
     pub log_format: LogFormat,
+    /// The path of the audit log of a metadata node, if it has one.
+    pub audit_log: Option<PathBuf>,
     /// Where a storage node is.
     pub location: Location,
 }
@@ -282,6 +286,7 @@ impl NodeSettings {
                 .optional("log_level", |value| LogFilter::parse(value.text()?.trim()))?
                 .unwrap_or_default(),
             log_format: layers.optional("log_format", log_format)?.unwrap_or_default(),
+            audit_log: layers.optional_path("audit_log")?,
         };
         settings.check()?;
         Ok(settings)

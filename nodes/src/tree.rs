@@ -3,7 +3,7 @@
 
 use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
-use dfs_actors::metadata::node_watcher::{self, BackupNodes, NodeWatcher, WatcherArguments};
+use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
@@ -47,8 +47,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
     let NamespaceArguments { scope, raft, repair, events, entropy, .. } = namespace.clone();
-    let endpoint = parts.endpoint.clone();
-    let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint };
+    let (endpoint, revocations) = (parts.endpoint.clone(), namespace.revocations.clone());
+    let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint, revocations };
     let repair_arguments =
         RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone(), events: events.clone() };
     let (session_seat, handle) = (namespace.sessions.seat.clone(), namespace.sessions.clone());
@@ -59,7 +59,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
         handle: namespace.watcher.clone(),
         raft,
         repair,
-        backups: BackupNodes::default(),
+        endpoint: parts.endpoint.clone(),
+        backups: namespace.backups.clone(),
         freed: namespace.freed.clone(),
         events,
         entropy,

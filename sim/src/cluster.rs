@@ -307,5 +307,6 @@ fn settings(role: RoleSettings, node: NodeId, listen: SocketAddr) -> NodeSetting
         metrics_listen: MetricsListen::Off,
         log_level: LogFilter::default(),
         log_format: LogFormat::default(),
+        audit_log: None,
     }
 }

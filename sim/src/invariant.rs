@@ -26,6 +26,7 @@ mod quarantined_chunks_are_kept;
 mod repair_keeps_copies;
 mod requests_take_effect_once;
 mod state_agreement;
+mod usage_adds_up;
 mod versions_are_immutable;
 mod votes_are_kept;
 
@@ -91,6 +92,7 @@ fn rules() -> Vec<Rule> {
         rule::<requests_take_effect_once::RequestsTakeEffectOnce>(),
         rule::<name_tree_is_consistent::NameTreeIsConsistent>(),
         rule::<indexes_match_records::IndexesMatchRecords>(),
+        rule::<usage_adds_up::UsageAddsUp>(),
         rule::<locks_exclude_each_other::LocksExcludeEachOther>(),
         rule::<versions_are_immutable::VersionsAreImmutable>(),
         rule::<incarnations_rise::IncarnationsRise>(),

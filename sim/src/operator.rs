@@ -195,11 +195,12 @@ pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     }
 }
 
-/// Removes a draining storage node when it is drained. A new machine then joins under the same number.
+/// Removes a draining storage node when it is drained, and activates its number for a new machine.
 pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName) -> Verdict {
     until_drained(judge, node).await?;
     cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     judge.user.client().admin().set_node_mode(node.id, NodeMode::Removed).await?;
+    judge.user.client().admin().set_node_mode(node.id, NodeMode::Active).await?;
     cluster.recover(node).await?;
     cluster.until_whole(judge.user).await.map(drop)
 }

@@ -45,6 +45,7 @@ impl ChunkWriter {
         static UPLOADS: AtomicU32 = AtomicU32::new(0);
         let upload = UPLOADS.fetch_add(1, Ordering::Relaxed);
         let peer = TestPeer::new(cluster, Role::Client, name);
+        cluster.share("chunks", name);
         let (metadata, storage) = (destination(cluster, &cluster.leader()), destination(cluster, "storage-1"));
         let nonce = UploadNonce(u128::from(upload) << 64);
         let name = FileName::new(format!("chunks/{upload}")).unwrap();

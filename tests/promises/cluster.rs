@@ -107,6 +107,12 @@ impl Cluster {
         self.run(&["download".as_ref(), "--name".as_ref(), name.as_ref(), "--out".as_ref(), file.as_os_str()])
     }
 
+    /// Creates a directory if necessary, and gives a user all rights on it.
+    pub fn share(&self, directory: &str, user: &str) {
+        self.run(&["mkdir", "--parents", directory]).succeeds();
+        self.run(&["grant", directory, "--user", user, "--allow", "all"]).succeeds();
+    }
+
     /// Uploads `bytes` as a file called `name`.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let scratch = self.scratch();

@@ -34,7 +34,7 @@ fn peak_memory(cluster: &Cluster, node: &str) -> u64 {
 
 /// Creates empty files with long names, so that listings are large.
 async fn create_files(cluster: &Cluster) {
-    let creator = Arc::new(TestPeer::new(cluster, Role::Client, "creator"));
+    let creator = Arc::new(TestPeer::new(cluster, Role::Admin, "creator"));
     let metadata = destination(cluster, "metadata-1");
     let mut creating = JoinSet::new();
     for number in 0..FILES {
@@ -80,6 +80,7 @@ async fn a_greedy_client_does_not_affect_others() {
     let upload = ChunkWriter::named(&cluster, "greedy").await;
     let read = upload.store(&large).await;
 
+    cluster.run(&["grant", "/", "--user", "greedy", "--allow", "list"]).succeeds();
     let greedy: Vec<TestPeer> = (0..CONNECTIONS).map(|_| TestPeer::new(&cluster, Role::Client, "greedy")).collect();
     let mut held: Vec<Exchange> = Vec::new();
     for caller in &greedy {

@@ -9,6 +9,7 @@ macro_rules! needs {
     };
 }
 
+mod certificates;
 mod commands;
 mod copying;
 mod costs;
@@ -18,8 +19,10 @@ mod locks;
 mod model;
 mod names;
 mod programs;
+mod quotas;
 mod random_writes;
 mod renames;
+mod rights;
 mod semantics;
 mod sharing;
 mod write_back;

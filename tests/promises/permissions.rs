@@ -8,8 +8,9 @@ use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, DiscardUnknown, ForwardRequest, Once, ReadBackup, RemoveMetadataNode,
-    ServeForwarded, SetNodeMode, StorageLoad, WhoLeads,
+    AddMetadataNode, AddUser, ChangeSettings, CheckUsage, DiscardUnknown, ForwardRequest, ListRevocations, ListUsers,
+    Once, ReadBackup, RemoveMetadataNode, RemoveUser, RevokeKey, ServeForwarded, SetMembership, SetNodeMode, ShowUser,
+    StorageLoad, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -19,9 +20,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
-
-/// The number of request types to try for each service. Types that do not exist are refused like forbidden ones.
-const METHODS: u8 = 55;
 
 /// A request without content. Nodes check the permission before they read the content.
 #[derive(Serialize, Deserialize)]
@@ -33,19 +31,22 @@ impl<const SERVICE: usize, const METHOD: u8> Request for Empty<SERVICE, METHOD> 
     type Reply = ();
 }
 
-/// The number of requests that [`Service::Namespace`] has.
-const NAMESPACE_REQUESTS: u8 = 54;
+/// Sends one type of request, and returns the error.
+pub type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
 
-type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
-
-/// Returns functions that send the first [`METHODS`] request types of a service.
-fn calls<const SERVICE: usize>() -> [Call; METHODS as usize] {
+/// Returns functions that send the request types of a service from number 1 on, and some that do not exist.
+pub fn all_calls(service: Service) -> Vec<Call> {
     macro_rules! calls {
-        ($($method:literal)+) => {
-            [$(|caller, to| Box::pin(async { caller.call(to, &Empty::<SERVICE, $method>).await.err() })),+]
+        ($service:tt: $($method:literal)+) => {
+            vec![$((|caller, to| Box::pin(async { caller.call(to, &Empty::<$service, $method>).await.err() })) as Call),+]
         };
     }
-    calls!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55)
+    fn few<const SERVICE: usize>() -> Vec<Call> {
+        calls!(SERVICE: 1 2 3 4 5 6 7 8 9 10 11 12)
+    }
+    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73);
+    let mut calls = Service::ALL.into_iter().zip([all, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
+    calls.find(|(listed, _)| *listed == service).expect("every service is listed").1
 }
 
 /// Tests promise A59 (`docs/PROMISES.md`). Each role sends every type of request to every service. Only the question
@@ -58,8 +59,7 @@ async fn each_role_can_only_send_its_own_requests() {
             .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
             .into();
     let (metadata, storage) = (destination(&cluster, &cluster.leader()), destination(&cluster, "storage-1"));
-    let calls = [calls::<0>(), calls::<1>(), calls::<2>(), calls::<3>(), calls::<4>(), calls::<5>()];
-    for (service, calls) in Service::ALL.into_iter().zip(calls) {
+    for service in Service::ALL {
         let (serving, other, roles): (_, _, &[Role]) = match service {
             Service::Namespace => (&metadata, Some(&storage), &[Role::Client, Role::Admin, Role::Metadata]),
             Service::Membership => (&metadata, Some(&storage), &[Role::Storage]),
@@ -68,12 +68,20 @@ async fn each_role_can_only_send_its_own_requests() {
             Service::Replicas => (&storage, Some(&metadata), &[Role::Storage]),
             Service::Node => (&storage, None, &Role::ALL),
         };
-        for (call, method) in calls.iter().zip(1..) {
+        for (call, method) in all_calls(service).into_iter().zip(1..) {
             let roles: &[Role] = match method {
                 ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
-                ReadBackup::METHOD if service == Service::Namespace => &Role::ALL,
+                ReadBackup::METHOD if service == Service::Namespace => &[Role::Admin, Role::Metadata, Role::Storage],
+                Once::<RevokeKey>::METHOD if service == Service::Namespace => &[Role::Admin],
                 Once::<ChangeSettings>::METHOD
+                | Once::<AddUser>::METHOD
+                | Once::<RemoveUser>::METHOD
+                | Once::<SetMembership>::METHOD
+                | ShowUser::METHOD
+                | ListUsers::METHOD
+                | ListRevocations::METHOD
+                | CheckUsage::METHOD
                 | Once::<AddMetadataNode>::METHOD
                 | Once::<RemoveMetadataNode>::METHOD
                 | Once::<SetNodeMode>::METHOD
@@ -87,8 +95,8 @@ async fn each_role_can_only_send_its_own_requests() {
             for (role, caller) in &callers {
                 let refused = call(caller, serving).await == Some(CallError::Refused(Refusal::NotPermitted));
                 // Unknown requests are reported as such to every role that uses the service at all.
-                let is_open =
-                    service == WhoLeads::SERVICE && (method == WhoLeads::METHOD || method > NAMESPACE_REQUESTS);
+                let is_open = service == WhoLeads::SERVICE
+                    && (method == WhoLeads::METHOD || NAMESPACE.requirement(method).is_none());
                 let is_permitted = roles.contains(role) || is_open;
                 assert_eq!(refused, !is_permitted, "{role} sends request {method} to {service:?}");
                 if let Some(other) = other {
@@ -99,8 +107,10 @@ async fn each_role_can_only_send_its_own_requests() {
             }
         }
     }
-    let known = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE].into_iter().flat_map(|requests| requests.rows);
-    assert!(known.map(|row| row.method).max() <= Some(METHODS), "every request is tried");
+    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
+        let tried = all_calls(table.service).len();
+        assert!(table.rows.iter().all(|row| usize::from(row.method) < tried), "every request is tried");
+    }
 }
 
 /// Tests promise A59 (`docs/PROMISES.md`). A user has configured the certificate of a node for the client.
@@ -112,7 +122,7 @@ fn a_client_with_a_node_certificate_is_refused_with_the_reason() {
     std::fs::write(&file, own.replace("certs/client.", "certs/storage-2.")).unwrap();
     let result = cluster.run(&["list", "--timeout", "3s", "--cluster", file.to_str().unwrap()]);
     std::fs::remove_file(file).unwrap();
-    result.fails(6, "the certificate's role does not allow this request");
+    result.fails(11, "the certificate's role does not allow this request");
 }
 
 /// Tests promise A59 (`docs/PROMISES.md`). A storage node cannot change the state of another node by sending that

@@ -117,3 +117,36 @@ fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     renew("365");
     wait_until("status no longer warns", || !warns());
 }
+
+/// Tests promises A120 and A123 (`docs/PROMISES.md`).
+#[test]
+fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
+    let cluster = Cluster::shared();
+    let (scratch, certs) = (cluster.scratch(), cluster.path().join("certs"));
+    let text = |path: &Path| path.to_str().unwrap().to_owned();
+    cluster.run(&["certs", "issue", "--role", "client", "--name", "robbed", "--dir", &text(&certs)]).succeeds();
+    let own = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
+    let own = own.replace("certs/client.", "certs/client-robbed.").replace("\"certs/", &format!("\"{}/", text(&certs)));
+    let file = text(&scratch.path().join("robbed.toml"));
+    let robbed = |id: &str, arguments: &[&str]| {
+        std::fs::write(&file, format!("cluster = \"{id}\"\n{own}")).unwrap();
+        cluster.run(&[arguments, &["--cluster", &file]].concat())
+    };
+    let id = cluster.json(&["status"])["cluster"].as_str().unwrap().to_owned();
+    robbed(&"0".repeat(32), &["settings", "show"]).fails(5, "another cluster");
+    robbed(&id, &["settings", "show"]).succeeds();
+    let admins = text(&certs.join("client.pem"));
+    for arguments in [["meta", "backup", &text(&scratch.path().join("backup"))], ["certs", "revoke", &admins]] {
+        let refused = robbed(&id, &arguments);
+        assert!(refused.code != 0 && refused.stderr.contains("role does not allow"), "{}", refused.stderr);
+    }
+
+    cluster.run(&["certs", "revoke", &admins]).fails(6, "cannot lock yourself out");
+    cluster.run(&["certs", "revoke", &text(&certs.join("ca.pem"))]).fails(2, "the authority cannot be revoked");
+    cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor the id of a key");
+    assert!(cluster.run(&["certs", "revoke", &file]).succeeds().stderr.contains("of client robbed"));
+    let refused = robbed(&id, &["settings", "show"]);
+    assert!(refused.code != 0 && refused.stderr.contains("was revoked"), "{}", refused.stderr);
+    assert!(cluster.run(&["certs", "revoked"]).succeeds().stdout.contains("of client robbed"));
+    wait_until("there is an event", || cluster.run(&["events"]).stdout.contains("local has revoked key"));
+}

@@ -3,12 +3,12 @@
 //! Each certificate has one name `dfs://<trust domain>/<role>/<name>`, an Ed25519 key and a limited validity. Nodes can
 //! use their certificates as servers and as clients, clients only as clients.
 //!
-//! The authority stores nothing and cannot revoke certificates.
+//! The authority stores nothing. The cluster has the list of revoked keys.
 
-use crate::identity::{InvalidName, PeerIdentity, TrustDomain, authority_domain};
+use crate::identity::{InvalidName, PeerIdentity, TrustDomain, authority_domain, key_id};
 use crate::world::World;
 use dfs_core::checksum::Digest;
-use dfs_core::id::Role;
+use dfs_core::id::{KeyId, Role};
 use dfs_core::time::WallTime;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -194,6 +194,8 @@ pub struct CertificateSummary {
     pub not_after: WallTime,
     /// The SHA-256 hash of the certificate.
     pub fingerprint: Digest,
+    /// The id of the key, by which it can be revoked.
+    pub key: KeyId,
     /// True if the certificate belongs to a certificate authority.
     pub is_authority: bool,
 }
@@ -220,6 +222,7 @@ pub fn describe(certificate_pem: &str) -> Result<CertificateSummary, AuthorityEr
         not_before: wall_time(parsed.validity().not_before.timestamp()),
         not_after: wall_time(parsed.validity().not_after.timestamp()),
         fingerprint: Digest::of(&der),
+        key: key_id(&der).ok_or(AuthorityError::NotACertificate)?,
         is_authority,
     })
 }

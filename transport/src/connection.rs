@@ -8,8 +8,8 @@
 
 use crate::world::{Scope, Stopwatch};
 use dfs_core::limit::ROUND_TRIPS_ALLOWED_MAX_MS;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -27,6 +27,20 @@ struct Shared {
     progress: AtomicU64,
 }
 
+/// Refers to a connection without keeping it open.
+#[derive(Debug)]
+pub(crate) struct WeakConnection(Weak<Shared>);
+
+impl WeakConnection {
+    pub(crate) fn exists(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    pub(crate) fn upgrade(&self) -> Option<PeerConnection> {
+        self.0.upgrade().map(PeerConnection)
+    }
+}
+
 impl PeerConnection {
     pub(crate) fn new(quic: quinn::Connection, scope: Scope) -> PeerConnection {
         PeerConnection(Arc::new(Shared { quic, scope, progress: AtomicU64::new(0) }))
@@ -34,6 +48,10 @@ impl PeerConnection {
 
     pub(crate) fn quic(&self) -> &quinn::Connection {
         &self.0.quic
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakConnection {
+        WeakConnection(Arc::downgrade(&self.0))
     }
 
     pub(crate) fn scope(&self) -> &Scope {

@@ -21,13 +21,16 @@ use crate::hello::Hello;
 use crate::identity::{Identity, PeerIdentity};
 use crate::lock::Mutex;
 use crate::peers::{ConnectionClass, Peers};
-use crate::world::{Task, World};
+use crate::renewal;
+use crate::validator::PeerValidator;
+use crate::world::{OwnedTask, Task, World};
 use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
-use dfs_core::id::{ClusterIdentity, Incarnation, NodeId, Role};
+use dfs_core::id::{ClusterId, ClusterIdentity, Incarnation, KeyId, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
+use dfs_core::wire::membership::CertifiedSignature;
 use socket::SplittingSocket;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,6 +50,8 @@ const CLIENT_CLOSE_WAIT: Duration = Duration::from_millis(1);
 pub struct EndpointSettings {
     /// The UDP address to listen on. Port 0 selects any free port.
     pub listen: SocketAddr,
+    /// If present, peers of other clusters are refused from the start.
+    pub cluster: Option<ClusterId>,
     /// The maximum UDP payload to send and accept, in bytes. Larger packets are used only if both sides of a connection
     /// accept them.
     pub max_udp_payload: u16,
@@ -64,6 +69,7 @@ impl Default for EndpointSettings {
     fn default() -> EndpointSettings {
         EndpointSettings {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            cluster: None,
             max_udp_payload: 16_000,
             connections_max: 4096,
             client_connections_max: 3072,
@@ -97,6 +103,9 @@ pub(crate) struct Shared {
     pub(crate) quinn: quinn::Endpoint,
     pub(crate) world: World,
     pub(crate) identity: Identity,
+    pub(crate) validator: Arc<PeerValidator>,
+    /// Close connections whose certificates have expired, and reload the local one.
+    _tasks: Vec<OwnedTask<()>>,
     settings: EndpointSettings,
     pub(crate) configs: QuicConfigs,
     rejections: RejectionCounters,
@@ -114,6 +123,7 @@ impl Shared {
     /// Checks the hello of a peer against `local`, the hello of this endpoint on the same connection. If the cluster's
     /// metadata was recovered, learns this from metadata nodes.
     pub(crate) fn check_hello(&self, theirs: &Hello, local: &Hello, peer: &PeerIdentity) -> Result<(), Refusal> {
+        self.check_cluster(theirs.cluster)?;
         let checked = theirs.check(local, peer);
         if let (Role::Storage, Some(node)) = (peer.role, peer.node()) {
             let mut newer = self.newer_storage.lock();
@@ -127,6 +137,14 @@ impl Shared {
             _ => {}
         }
         checked
+    }
+
+    /// Checks the cluster of a peer against [`EndpointSettings::cluster`].
+    pub(crate) fn check_cluster(&self, theirs: Option<ClusterIdentity>) -> Result<(), Refusal> {
+        match (theirs, self.settings.cluster) {
+            (Some(theirs), Some(expected)) if theirs.id != expected => Err(Refusal::WrongCluster),
+            _ => Ok(()),
+        }
     }
 
     /// Notes that `peer` has newer metadata than this metadata node. Only other metadata nodes are believed.
@@ -172,11 +190,18 @@ impl Endpoint {
         let runtime = Arc::new(world.scope.clone());
         let config = configs.endpoint.clone();
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).map_err(failed)?;
+        let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
+        let mut tasks = vec![world.scope.spawn(validator.clone().close_expired()).owned()];
+        if let Some(loader) = identity.loader() {
+            tasks.push(world.scope.spawn(renewal::follow(world.clone(), identity.clone(), loader)).owned());
+        }
         let shared = Arc::new(Shared {
             quinn,
             world: world.clone(),
             hello: Mutex::new(Hello::new(identity.peer())),
             identity,
+            validator,
+            _tasks: tasks,
             settings,
             configs,
             rejections: RejectionCounters::default(),
@@ -200,6 +225,31 @@ impl Endpoint {
     #[must_use]
     pub fn identity(&self) -> &PeerIdentity {
         self.shared.identity.peer()
+    }
+
+    /// Returns the id of the key that new connections use.
+    #[must_use]
+    pub fn key_id(&self) -> KeyId {
+        self.shared.identity.key_id()
+    }
+
+    /// Signs a message with the key of this endpoint. Returns `None` if the key fails.
+    #[must_use]
+    pub fn sign(&self, message: &[u8]) -> Option<CertifiedSignature> {
+        self.shared.identity.sign(message)
+    }
+
+    /// Returns who has signed a message, if the signature is right and the signer could connect to this endpoint now.
+    #[must_use]
+    pub fn signer(&self, message: &[u8], signature: &CertifiedSignature) -> Option<PeerIdentity> {
+        let signer = self.shared.identity.signer(message, signature, self.shared.world.wall_clock.now())?;
+        self.validator().check(&signer.peer, signer.key).ok().map(|()| signer.peer)
+    }
+
+    /// Returns the part of this endpoint that has the revocation list.
+    #[must_use]
+    pub fn validator(&self) -> &PeerValidator {
+        &self.shared.validator
     }
 
     /// Returns when the certificate of this endpoint expires.

@@ -6,21 +6,29 @@
 //! Certificates contain no DNS names or addresses, so a node keeps its identity when its address changes.
 
 use crate::lock::Mutex;
+use crate::renewal::IdentityLoader;
 use crate::tls;
-use dfs_core::id::{NodeId, Role};
+use dfs_core::checksum::Digest;
+use dfs_core::id::{KeyId, NodeId, Role};
+use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
+use dfs_core::model::Principal;
 use dfs_core::time::WallTime;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use std::error::Error;
 use std::fmt;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+
+mod signature;
 
 /// The maximum length of a client's name, in characters.
-pub const CLIENT_NAME_MAX: usize = 64;
+pub const CLIENT_NAME_MAX: usize = PRINCIPAL_NAME_BYTES_MAX;
 
 /// The random id of a certificate authority, written as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,8 +98,7 @@ impl PeerIdentity {
                 name.parse::<NodeId>().ok().filter(|id| id.to_string() == name).ok_or(InvalidName::Node)?;
             }
             Role::Client | Role::Admin => {
-                let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-                if name.is_empty() || name.len() > CLIENT_NAME_MAX || !name.bytes().all(allowed) {
+                if !Principal::is_name(name) {
                     return Err(InvalidName::Client);
                 }
             }
@@ -144,6 +151,32 @@ impl fmt::Display for PeerIdentity {
     }
 }
 
+/// What the certificate of a peer says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerCertificate {
+    /// The role and name of the peer.
+    pub peer: PeerIdentity,
+    /// The key of the peer.
+    pub key: KeyId,
+    /// When the certificate or an intermediate one expires.
+    pub expires: WallTime,
+}
+
+impl PeerCertificate {
+    /// Reads a certificate and its intermediate ones, without checking their signatures.
+    pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<PeerCertificate> {
+        let own = chain.first()?;
+        let expires = chain.chunks(1).map(last_expiry).min()?;
+        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires })
+    }
+}
+
+/// Returns the id of the key in a certificate.
+pub(crate) fn key_id(certificate: &CertificateDer<'_>) -> Option<KeyId> {
+    let key = webpki::EndEntityCert::try_from(certificate).ok()?.subject_public_key_info();
+    Digest::of(key.as_ref()).0.first_chunk().copied().map(KeyId)
+}
+
 /// One of the three files that an [`Identity`] is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdentityPart {
@@ -153,6 +186,30 @@ pub enum IdentityPart {
     Certificate,
     /// The private key of the local node or client.
     Key,
+}
+
+impl IdentityPart {
+    /// Reads the file that has this part.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has a private key that others can read.
+    pub fn read(self, path: &Path) -> Result<String, IdentityError> {
+        let unreadable = |source| IdentityError::Unreadable { part: self, path: path.to_owned(), source };
+        let text = std::fs::read_to_string(path).map_err(unreadable)?;
+        if self == IdentityPart::Key {
+            check_private(path)?;
+        }
+        Ok(text)
+    }
+}
+
+/// Checks that only its owner can access a file with a private key.
+///
+/// # Errors
+/// [`IdentityError::ExposedKey`].
+pub fn check_private(path: &Path) -> Result<(), IdentityError> {
+    let is_exposed = path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0);
+    if is_exposed { Err(IdentityError::ExposedKey { path: path.to_owned() }) } else { Ok(()) }
 }
 
 impl fmt::Display for IdentityPart {
@@ -178,6 +235,12 @@ pub enum IdentityError {
         /// The error that the operating system returned.
         source: io::Error,
     },
+    /// Users other than its owner can access a file with a private key.
+    #[error("other users can read the private key in {0}; run `chmod 600 {0}`", path.display())]
+    ExposedKey {
+        /// The path of the file.
+        path: PathBuf,
+    },
     /// A certificate or private key is not valid PEM.
     #[error("the {0} is not valid PEM")]
     Malformed(IdentityPart),
@@ -187,7 +250,7 @@ pub enum IdentityError {
     /// The private key does not belong to the certificate.
     #[error("the private key does not belong to the certificate")]
     KeyMismatch,
-    /// A certificate cannot replace the one that a node uses.
+    /// A certificate cannot replace the one that is in use.
     #[error("the new certificate has another name or authority, or is not valid now")]
     NoRenewal,
     /// The certificate has no valid name of the form `dfs://<trust domain>/<role>/<name>`.
@@ -211,29 +274,41 @@ struct Inner {
     peer: PeerIdentity,
     roots: Arc<RootCertStore>,
     /// The certificate and key that new connections use.
-    certified: Mutex<Arc<CertifiedKey>>,
+    certified: Mutex<(Arc<CertifiedKey>, PeerCertificate)>,
+    loader: OnceLock<IdentityLoader>,
     authority_expires: WallTime,
     key: PrivateKeyDer<'static>,
 }
 
 impl Identity {
-    /// Reads the authority's certificate, the local certificate and the local private key from PEM files.
+    /// Reads the authority's certificate, the local certificate and the local private key from PEM files. An
+    /// endpoint with this identity reads them again regularly, and uses a renewed certificate.
     ///
     /// # Errors
     /// [`IdentityError`] says which file cannot be used, and why.
     pub fn load(authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
-        let read = |part, path: &Path| {
-            std::fs::read_to_string(path).map_err(|source| IdentityError::Unreadable {
-                part,
-                path: path.to_owned(),
-                source,
-            })
+        let read = |[authority, certificate, key]: [&Path; 3]| {
+            Identity::from_pem(
+                &IdentityPart::Authority.read(authority)?,
+                &IdentityPart::Certificate.read(certificate)?,
+                &IdentityPart::Key.read(key)?,
+            )
         };
-        Identity::from_pem(
-            &read(IdentityPart::Authority, authority)?,
-            &read(IdentityPart::Certificate, certificate)?,
-            &read(IdentityPart::Key, key)?,
-        )
+        let paths = [authority, certificate, key];
+        // The process may change its working directory.
+        let absolute = paths.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+        Ok(read(paths)?.with_loader(move || Ok(read(absolute.each_ref().map(PathBuf::as_path))?)))
+    }
+
+    /// Makes endpoints with this identity call `load` regularly, and use the certificate that it returns if that is a renewed
+    /// one. `load` may block. An identity keeps its first loader.
+    #[must_use]
+    pub fn with_loader(
+        self,
+        load: impl Fn() -> Result<Identity, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Identity {
+        self.0.loader.get_or_init(|| Arc::new(load));
+        self
     }
 
     /// Reads the authority's certificate, the local certificate and the local private key from PEM texts.
@@ -245,7 +320,8 @@ impl Identity {
         let chain = certificates(IdentityPart::Certificate, certificate)?;
         let key =
             PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
-        let peer = chain.first().and_then(PeerIdentity::of_certificate).ok_or(IdentityError::Unnamed)?;
+        let own = PeerCertificate::of_chain(&chain).ok_or(IdentityError::Unnamed)?;
+        let peer = own.peer.clone();
         let mut roots = RootCertStore::empty();
         for certificate in &authorities {
             if let Some(domain) = authority_domain(certificate)
@@ -263,7 +339,8 @@ impl Identity {
         Ok(Identity(Arc::new(Inner {
             peer,
             roots: Arc::new(roots),
-            certified: Mutex::new(Arc::new(certified)),
+            certified: Mutex::new((Arc::new(certified), own)),
+            loader: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
             key,
         })))
@@ -275,14 +352,16 @@ impl Identity {
         let authorities = certificates(IdentityPart::Authority, authority).unwrap();
         let chain = certificates(IdentityPart::Certificate, certificate).unwrap();
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-        let peer = PeerIdentity::of_certificate(&chain[0]).unwrap();
+        let own = PeerCertificate::of_chain(&chain).unwrap();
+        let peer = own.peer.clone();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.clone());
         let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider()).unwrap();
         Identity(Arc::new(Inner {
             peer,
             roots: Arc::new(roots),
-            certified: Mutex::new(Arc::new(certified)),
+            certified: Mutex::new((Arc::new(certified), own)),
+            loader: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
             key,
         }))
@@ -297,7 +376,13 @@ impl Identity {
     /// Returns when the local certificate expires.
     #[must_use]
     pub fn expires(&self) -> WallTime {
-        last_expiry(&self.certified().cert[..1])
+        self.0.certified.lock().1.expires
+    }
+
+    /// Returns the id of the local key.
+    #[must_use]
+    pub fn key_id(&self) -> KeyId {
+        self.0.certified.lock().1.key
     }
 
     /// Returns when the certificate of the authority expires. TLS does not check this (RFC 5280, section 6.1.1).
@@ -306,7 +391,7 @@ impl Identity {
         self.0.authority_expires
     }
 
-    /// Uses the certificate and key of `renewed` for all new connections of a node. Returns false if it is the same certificate.
+    /// Uses the certificate and key of `renewed` for all new connections. Returns false if it is the same certificate.
     ///
     /// # Errors
     /// [`IdentityError::NoRenewal`]. The present certificate stays in use.
@@ -315,9 +400,10 @@ impl Identity {
         if new.cert == self.certified().cert {
             return Ok(false);
         }
-        if renewed.peer() != self.peer() || !tls::is_trusted(&new.cert, &self.0.roots, now) {
+        if renewed.peer() != self.peer() || !tls::is_trusted(&new.cert, self.peer().role, &self.0.roots, now) {
             return Err(IdentityError::NoRenewal);
         }
+        let new = renewed.0.certified.lock().clone();
         *self.0.certified.lock() = new;
         Ok(true)
     }
@@ -327,7 +413,11 @@ impl Identity {
     }
 
     pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
-        self.0.certified.lock().clone()
+        self.0.certified.lock().0.clone()
+    }
+
+    pub(crate) fn loader(&self) -> Option<IdentityLoader> {
+        self.0.loader.get().cloned()
     }
 
     pub(crate) fn key_bytes(&self) -> &[u8] {

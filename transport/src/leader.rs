@@ -10,7 +10,7 @@ use crate::address::HostAddress;
 use crate::endpoint::Endpoint;
 use crate::exchange::CallError;
 use crate::lock::Mutex;
-use crate::peers::{ConnectionClass, Destination, UnreachableReason};
+use crate::peers::{CertificateFault, ConnectionClass, Destination, UnreachableReason};
 use crate::world::Stopwatch;
 use dfs_core::id::Role;
 use dfs_core::leader::{LeaderSearch, MetadataNode};
@@ -174,7 +174,11 @@ impl MetadataLeader {
     async fn ask_next_node(&self) -> Result<(Leadership, bool), CallError> {
         let node = self.next_node().await?;
         let patience = Patience::only(Duration::from_millis(METADATA_ATTEMPT_MS));
-        let outcome: Result<Leadership, _> = self.attempt(node, &WhoLeads {}, patience).await;
+        let outcome = self.attempt(node, &WhoLeads {}, patience).await.and_then(|leadership: Leadership| {
+            // The node may not have had a cluster yet when it sent its hello.
+            let checked = self.endpoint.shared.check_cluster(leadership.cluster);
+            checked.map(|()| leadership).map_err(|refusal| UnreachableReason::Hello(refusal).into())
+        });
         let (mut search, now) = (self.search.lock(), self.started.elapsed());
         let leadership = outcome.inspect_err(|_| search.handle_failure(node.0, now))?;
         if let (Some(cluster), None) = (leadership.cluster, self.endpoint.cluster()) {
@@ -228,7 +232,13 @@ impl MetadataLeader {
             exchange.finish().await?;
             exchange.receive_message().await
         };
-        let outcome = called.await;
+        let outcome = called.await.map_err(|error| match error {
+            // No revocation is taken back, so other nodes need not be asked.
+            CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Revoked)) => {
+                CallError::Refused(Refusal::Revoked)
+            }
+            error => error,
+        });
         match &outcome {
             Ok(_) | Err(CallError::Refused(_)) => self.reached.store(true, Ordering::Relaxed),
             Err(error) => tracing::debug!(address = %node.0, %error, "no reply from a metadata node"),

@@ -18,6 +18,8 @@ pub mod identity;
 pub mod leader;
 pub mod lock;
 pub mod peers;
+pub mod renewal;
 pub mod share;
 mod tls;
+pub mod validator;
 pub mod world;

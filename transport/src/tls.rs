@@ -9,6 +9,7 @@
 use crate::identity::Identity;
 use crate::world::production::SystemEntropy;
 use crate::world::{EntropySource, WallClock};
+use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -50,7 +51,7 @@ pub(crate) fn provider() -> CryptoProvider {
 }
 
 /// The accepted signature algorithms: `all` for certificates, `mapping` for handshakes.
-const SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
+pub(crate) const SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: &[
         signature::ED25519,
         signature::ECDSA_P256_SHA256,
@@ -110,14 +111,13 @@ impl quinn::TimeSource for TlsClock {
     }
 }
 
-/// Returns true if peers with these authorities accept the certificate chain of a node at the time `now`.
-pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], roots: &RootCertStore, now: WallTime) -> bool {
+/// Returns true if peers with these authorities accept the certificate chain of a node or client at the time `now`.
+pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], role: Role, roots: &RootCertStore, now: WallTime) -> bool {
     let Some((own, intermediates)) = chain.split_first() else { return false };
+    let Ok(own) = webpki::EndEntityCert::try_from(own) else { return false };
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-    let algorithms = provider().signature_verification_algorithms.all;
-    ParsedCertificate::try_from(own)
-        .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, roots, intermediates, now, algorithms))
-        .is_ok()
+    let usage = if role.is_client() { webpki::KeyUsage::client_auth() } else { webpki::KeyUsage::server_auth() };
+    own.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None).is_ok()
 }
 
 impl ResolvesServerCert for Identity {

@@ -31,7 +31,8 @@ impl EventLog {
     /// Adds an event with the present time.
     pub fn add(&self, decision: Decision) {
         let mut waiting = self.waiting.lock();
-        if (waiting.len() as u64) < EVENTS_KEPT_MAX {
+        let is_counted = waiting.last_mut().is_some_and(|last| last.decision.absorb(&decision));
+        if !is_counted && (waiting.len() as u64) < EVENTS_KEPT_MAX {
             waiting.push(Event { at: self.clock.now(), decision });
         }
     }

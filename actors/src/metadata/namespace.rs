@@ -12,38 +12,45 @@
 //! dissertation on Raft). This makes reads linearizable. The leader also chooses the storage nodes for new chunks,
 //! because only the leader knows which nodes are healthy.
 
+mod access;
+mod backup;
 mod commit;
 mod forward;
 mod location;
 mod operation;
 mod overview;
+mod revocation;
 mod session;
 mod small_file;
 mod upload;
+mod usage;
 
 pub use small_file::IdPool;
 
 use crate::metadata::event_log::EventLog;
-use crate::metadata::node_watcher::{FreedSpace, WatcherHandle};
+use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
+use crate::metadata::revocation_follower::RevocationFollower;
 use crate::metadata::session_watcher::SessionHandle;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::Seat;
-use dfs_core::id::Role;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
 use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AllocateGroup, ChangeSettings, ClusterStatus, Commit, CountCopies, CreateBlob, DeleteFile,
-    DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks, FindConflict, FindEntry, FindReceipts,
-    FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted, ListEvents, ListExtents, ListFiles,
-    ListLevel, ListNodes, ListSessions, ListUploads, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName,
-    NodeHistory, Once, OpenEntry, OpenSession, PrepareBlob, Purge, ReadBackup, RemoveDirectory, RemoveMetadataNode,
-    RenewSession, ReserveInodes, ResumeUpload, SetAttributes, SetClaim, SetNodeMode, SetReplication, ShowReplication,
-    ShowSettings, ShowTime, StatFile, WhoLeads,
+    AbortUpload, AddMetadataNode, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus,
+    Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks,
+    FindConflict, FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted,
+    ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions,
+    ListUploads, ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory,
+    Once, OpenEntry, OpenSession, PrepareBlob, Purge, ReadBackup, RemoveDirectory, RemoveMetadataNode, RemoveUser,
+    RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNodeMode,
+    SetQuota, SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser,
+    StatFile, WhoAmI, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
+use dfs_engine::audit;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
@@ -97,6 +104,10 @@ pub struct NamespaceArguments {
     pub sessions: SessionHandle,
     /// Knows what the freeing of space waits for.
     pub freed: FreedSpace,
+    /// Knows which storage nodes may fetch backups.
+    pub backups: BackupNodes,
+    /// Knows which senders are revoked.
+    pub revocations: RevocationFollower,
     /// The source of random numbers for the choice of storage nodes.
     pub entropy: Entropy,
     /// Blob numbers for small files.
@@ -132,14 +143,19 @@ impl Actor for NamespaceActor {
 }
 
 impl NamespaceArguments {
-    async fn serve(&self, inbound: InboundRequest) {
-        let name = inbound.peer.name.clone();
-        let caller = if inbound.peer.role == Role::Admin { Caller::Admin(name) } else { Caller::Client(name) };
+    async fn serve(&self, mut inbound: InboundRequest) {
+        if let Err(refusal) = self.revocations.check(&inbound.peer, inbound.key).await {
+            return refuse(inbound, refusal).await;
+        }
+        let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
         let (raft, client) = (&self.raft, &caller);
         if !DIAGNOSIS.contains(&inbound.method)
             && let Err(refusal) = raft.check_history()
         {
-            return drop(inbound.exchange.refuse(refusal).await);
+            return refuse(inbound, refusal).await;
+        }
+        if let Err(refusal) = inbound.exchange.keep_alive_while(self.check_observer(inbound.method, client)).await {
+            return refuse(inbound, refusal).await;
         }
         match inbound.method {
             CreateBlob::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
@@ -151,26 +167,27 @@ impl NamespaceArguments {
             ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request, client)).await,
             LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
             StatFile::METHOD => {
-                respond(inbound, |StatFile { target }, _| raft.look_up(move |view| meta::stat(view, &target))).await;
+                respond(inbound, |StatFile { target }, _| self.look_up(client, move |access| access.stat(&target)))
+                    .await;
             }
             ListFiles::METHOD => {
-                respond(inbound, |request, _| raft.read(move |view| meta::list(view, &request))).await;
+                respond(inbound, |request, _| self.read(client, move |access| access.list(&request))).await;
             }
             ListLevel::METHOD => {
-                respond(inbound, |request, _| raft.read(move |view| meta::list_level(view, &request))).await;
+                respond(inbound, |request, _| self.read(client, move |access| access.list_level(&request))).await;
             }
             ListUploads::METHOD => {
-                respond(inbound, |request, _| raft.read(move |view| meta::list_uploads(view, &request))).await;
+                respond(inbound, |request, _| self.read(client, move |access| access.list_uploads(&request))).await;
             }
             ListDeleted::METHOD => {
                 respond(inbound, |request, _| {
                     let now = raft.cluster_time();
-                    raft.read(move |view| meta::list_deleted(view, now, &request))
+                    self.read(client, move |access| access.list_deleted(now, &request))
                 })
                 .await;
             }
-            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client.name())).await,
-            OpenEntry::METHOD => respond(inbound, |request, _| self.open(request, client.name())).await,
+            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client)).await,
+            OpenEntry::METHOD => respond(inbound, |request, _| self.open(request, client)).await,
             Once::<DeleteFile>::METHOD => self.write::<DeleteFile>(inbound, client).await,
             Once::<DeleteFiles>::METHOD => self.write::<DeleteFiles>(inbound, client).await,
             Once::<MoveName>::METHOD => self.write::<MoveName>(inbound, client).await,
@@ -182,11 +199,13 @@ impl NamespaceArguments {
             Once::<ReserveInodes>::METHOD => self.write::<ReserveInodes>(inbound, client).await,
             Once::<SetAttributes>::METHOD => self.write::<SetAttributes>(inbound, client).await,
             FindEntry::METHOD => {
-                respond(inbound, |FindEntry { target }, _| raft.look_up(move |view| meta::find_entry(view, &target)))
-                    .await;
+                respond(inbound, |FindEntry { target }, _| {
+                    self.look_up(client, move |access| access.find_entry(&target))
+                })
+                .await;
             }
             ListExtents::METHOD => {
-                respond(inbound, |request, _| raft.read(move |view| meta::list_extents(view, &request))).await;
+                respond(inbound, |request, _| self.read(client, move |access| access.list_extents(&request))).await;
             }
             Once::<OpenSession>::METHOD => self.write::<OpenSession>(inbound, client).await,
             RenewSession::METHOD => respond(inbound, |request, _| self.renew(request, client)).await,
@@ -195,18 +214,24 @@ impl NamespaceArguments {
                     .await;
             }
             SetClaim::METHOD => respond(inbound, |request, _| self.set_claim(request, client)).await,
-            FindConflict::METHOD => respond(inbound, |request, _| self.find_conflict(request)).await,
+            FindConflict::METHOD => respond(inbound, |request, _| self.find_conflict(request, client)).await,
             FindUnlinked::METHOD => {
-                respond(inbound, |request: FindUnlinked, _| raft.read(move |view| meta::find_unlinked(view, &request)))
-                    .await;
+                respond(inbound, |request: FindUnlinked, _| {
+                    self.read(client, move |access| access.find_unlinked(&request))
+                })
+                .await;
             }
             ListSessions::METHOD => {
-                respond(inbound, |request: ListSessions, _| raft.read(move |view| meta::list_sessions(view, &request)))
-                    .await;
+                respond(inbound, |request: ListSessions, _| {
+                    self.read(client, move |access| access.list_sessions(&request))
+                })
+                .await;
             }
             ListClaims::METHOD => {
-                respond(inbound, |request: ListClaims, _| raft.read(move |view| meta::list_claims(view, &request)))
-                    .await;
+                respond(inbound, |request: ListClaims, _| {
+                    self.read(client, move |access| access.list_claims(&request))
+                })
+                .await;
             }
             WhoLeads::METHOD => respond(inbound, |WhoLeads {}, _| async { Ok(raft.leadership()) }).await,
             ListNodes::METHOD => respond(inbound, |request, deadline| self.nodes(request, deadline)).await,
@@ -218,34 +243,80 @@ impl NamespaceArguments {
                 respond(inbound, |request, _| self.change_settings(request, client)).await
             }
             Once::<SetNodeMode>::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
-            Once::<SetReplication>::METHOD => self.write::<SetReplication>(inbound, client).await,
+            Once::<SetReplication>::METHOD => {
+                respond(inbound, |request, _| self.set_replication(request, client)).await
+            }
             ShowReplication::METHOD => {
                 respond(inbound, |ShowReplication { target }, _| {
-                    raft.read(move |view| meta::show_replication(view, &target))
+                    self.read(client, move |access| access.show_replication(&target))
                 })
                 .await;
             }
+            Once::<SetQuota>::METHOD => respond(inbound, |request, _| self.set_quota(request, client)).await,
+            ShowUsage::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.show_usage(&request))).await;
+            }
+            ListUsage::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.list_usage(&request))).await;
+            }
+            ListQuotas::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.list_quotas(&request))).await;
+            }
+            ShowSpace::METHOD => respond(inbound, |request, deadline| self.space(request, client, deadline)).await,
+            AbortUpload::METHOD => respond(inbound, |request: AbortUpload, _| raft.write_for(client, request)).await,
+            CheckUsage::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.check_usage(&request))).await;
+            }
             ListEvents::METHOD => {
-                respond(inbound, |ListEvents { first }, _| raft.read(move |view| meta::events(view, first))).await;
+                respond(inbound, |ListEvents { first }, _| self.read(client, move |access| access.events(first))).await;
             }
             FindReceipts::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
             }
             ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
             ListDegradedFiles::METHOD => {
-                respond(inbound, |ListDegradedFiles {}, deadline| self.degraded_files(deadline)).await;
+                respond(inbound, |ListDegradedFiles {}, deadline| self.degraded_files(client, deadline)).await;
             }
-            CountCopies::METHOD => respond(inbound, |request, deadline| self.count_copies(request, deadline)).await,
+            CountCopies::METHOD => {
+                respond(inbound, |request, deadline| self.count_copies(request, client, deadline)).await
+            }
             Once::<AddMetadataNode>::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
             Once::<RemoveMetadataNode>::METHOD => {
                 respond(inbound, |request, _| self.remove_member(request, client)).await
             }
             DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
             ReadBackup::METHOD => {
-                respond(inbound, |ReadBackup { position }, _| raft.read_backup(position)).await;
+                let sender = inbound.peer.clone();
+                respond(inbound, |request, _| self.read_backup(request, sender)).await;
+            }
+            Once::<RevokeKey>::METHOD => {
+                let sender = inbound.key;
+                respond(inbound, |request, _| self.revoke_key(request, client, sender)).await;
+            }
+            ListRevocations::METHOD => {
+                respond(inbound, |ListRevocations { first }, _| raft.read(move |view| meta::revocations(view, first)))
+                    .await;
+            }
+            Once::<AddUser>::METHOD => respond(inbound, |request, _| self.add_user(request, client)).await,
+            Once::<RemoveUser>::METHOD => respond(inbound, |request, _| self.remove_user(request, client)).await,
+            Once::<SetMembership>::METHOD => respond(inbound, |request, _| self.set_membership(request, client)).await,
+            Once::<ChangeGrant>::METHOD => respond(inbound, |request, _| self.change_grant(request, client)).await,
+            WhoAmI::METHOD => respond(inbound, |WhoAmI {}, _| self.look_up(client, |access| access.who_am_i())).await,
+            ShowUser::METHOD => {
+                respond(inbound, |ShowUser { name }, _| self.look_up(client, move |access| access.show_user(&name)))
+                    .await;
+            }
+            ListUsers::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.list_users(&request))).await;
+            }
+            ListGrants::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.list_grants(&request))).await;
+            }
+            ShowGrants::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.show_grants(&request))).await;
             }
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
-            _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
+            _ => refuse(inbound, Refusal::UnknownMethod).await,
         }
     }
 
@@ -277,6 +348,12 @@ where
     match answered {
         // If the client has disconnected, it repeats the request when it still needs the reply.
         Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-        Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+        Err(refusal) => refuse(inbound, refusal).await,
     }
+}
+
+async fn refuse(inbound: InboundRequest, refusal: Refusal) {
+    let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
+    audit::record_refusal(&caller, NAMESPACE.name(inbound.method), &refusal);
+    drop(inbound.exchange.refuse(refusal).await);
 }

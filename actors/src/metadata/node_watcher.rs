@@ -13,6 +13,7 @@ mod backup_nodes;
 mod freed_space;
 mod membership;
 mod position;
+mod revocation;
 
 pub use backup_nodes::BackupNodes;
 pub use freed_space::FreedSpace;
@@ -35,6 +36,7 @@ use dfs_core::traffic::{TrafficSample, TrafficTracker};
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, RequestKey, SetNodeMode, StorageLoad};
 use dfs_core::wire::request::MEMBERSHIP;
 use dfs_engine::raft::RaftHandle;
+use dfs_transport::endpoint::Endpoint;
 use dfs_transport::world::{Entropy, OwnedTask, Scope};
 use futures_util::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -142,6 +144,8 @@ pub struct WatcherArguments {
     pub scope: Scope,
     /// The Raft engine, which stores the registered nodes.
     pub raft: RaftHandle,
+    /// The endpoint of this node, which signs the revocation list.
+    pub endpoint: Endpoint,
     /// The handle through which others reach this actor.
     pub handle: WatcherHandle,
     /// Plans copies when nodes fail. The watcher sends it the health of all storage nodes.

@@ -8,6 +8,7 @@
 //! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored metadata contains
 //! deadlines, the leader writes the time to the log every ten seconds.
 
+use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::Seat;
 use crate::runtime::supervisor::fail_when;
@@ -47,6 +48,8 @@ pub struct RaftArguments {
     pub raft: RaftHandle,
     /// The network endpoint of this node. The actor sets the endpoint's cluster id once the Raft state contains it.
     pub endpoint: Endpoint,
+    /// Passes the revocation list to the endpoint. The actor runs it.
+    pub revocations: RevocationFollower,
 }
 
 /// The state of a running [`RaftActor`].
@@ -54,7 +57,7 @@ pub struct RaftActorState {
     scope: Scope,
     raft: RaftHandle,
     #[allow(dead_code, reason = "held: they end with the actor")]
-    tasks: [OwnedTask<()>; 5],
+    tasks: [OwnedTask<()>; 6],
 }
 
 impl Actor for RaftActor {
@@ -65,8 +68,10 @@ impl Actor for RaftActor {
     async fn pre_start(
         &self,
         me: ActorRef<RaftMessage>,
-        RaftArguments { scope, raft, endpoint }: RaftArguments,
+        RaftArguments { scope, raft, endpoint, revocations }: RaftArguments,
     ) -> Result<RaftActorState, ActorProcessingErr> {
+        // The listener starts later, so it refuses revoked peers from its start. After a failure, the task tries again.
+        let _ = revocations.catch_up().await;
         let (engine, peers) = (raft.clone(), endpoint.clone());
         let outdated = async move {
             peers.outdated().await;
@@ -78,6 +83,7 @@ impl Actor for RaftActor {
             fail_when(&scope, me.clone(), async move { format!("the Raft engine stopped: {}", engine.failed().await) }),
             fail_when(&scope, me, outdated),
             scope.spawn(learn_cluster(raft.clone(), endpoint)).owned(),
+            scope.spawn(revocations.follow()).owned(),
             scope.spawn(tick(raft.clone())).owned(),
             scope.spawn(raft.clone().watch_members()).owned(),
         ];

@@ -1,6 +1,7 @@
 //! Issues tokens for storage nodes, on the metadata leader.
 
 use dfs_core::id::{BlobId, NodeId};
+use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::location::Domains;
 use dfs_core::meta::{Allocation, StorageNodes};
 use dfs_core::refusal::Refusal;
@@ -10,10 +11,12 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::GroupPlacement;
 use dfs_engine::raft::RaftHandle;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Issues tokens for all registered storage nodes.
 pub struct TokenIssuer {
     nodes: Arc<StorageNodes>,
+    now: ClusterTime,
     expires: ClusterTime,
 }
 
@@ -24,7 +27,8 @@ impl TokenIssuer {
     /// [`Refusal::Unavailable`] if the cluster is not initialised.
     pub fn new(raft: &RaftHandle) -> Result<TokenIssuer, Refusal> {
         let settings = raft.state().settings.ok_or(Refusal::Unavailable)?;
-        Ok(TokenIssuer { nodes: raft.storage_nodes(), expires: raft.cluster_time().plus(settings.token_lifetime()) })
+        let now = raft.cluster_time();
+        Ok(TokenIssuer { nodes: raft.storage_nodes(), now, expires: now.plus(settings.token_lifetime()) })
     }
 
     /// Lets the tokens expire at another time.
@@ -58,15 +62,17 @@ impl TokenIssuer {
         GroupPlacement { tokens, ..placement }
     }
 
-    /// Returns the addresses of these storage nodes, and a token to read this blob from each.
+    /// Returns the addresses of these storage nodes, and a token to read this blob from each. The tokens expire after
+    /// [`READ_TOKEN_MS`], because storage nodes do not know when a grant is withdrawn.
     pub fn readable(
-        &self,
+        self,
         blob: BlobId,
         nodes: impl IntoIterator<Item = NodeId>,
         client: &str,
     ) -> (Vec<NodeAddress>, Vec<Token>) {
         let nodes = self.addresses(nodes);
-        let tokens = self.issue_all(&nodes, &Permission::Read { client, blob });
+        let expires = self.now.plus(Duration::from_millis(READ_TOKEN_MS));
+        let tokens = self.until(expires).issue_all(&nodes, &Permission::Read { client, blob });
         (nodes, tokens)
     }
 

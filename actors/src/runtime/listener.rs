@@ -17,10 +17,12 @@ use crate::runtime::meter::{Meter, RequestMeasurement};
 use crate::runtime::seat::Seat;
 use crate::runtime::supervisor::fail_when;
 use dfs_core::id::Role;
+use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{DescribeNode, ForwardRequest, NodeDescription, ServeForwarded};
-use dfs_core::wire::request::NODE;
+use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
+use dfs_engine::audit;
 use dfs_transport::endpoint::{Dispatch, Endpoint, InboundRequest};
 use dfs_transport::gauge::GaugeGuard;
 use dfs_transport::identity::PeerIdentity;
@@ -202,13 +204,14 @@ impl Router {
 
 /// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
 fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeForwarded { client, is_admin, request } = inbound.decode()?;
+    let ServeForwarded { client, is_admin, key, request } = inbound.decode()?;
     // A request cannot be forwarded twice.
     if request.method == ForwardRequest::METHOD {
         return Err(Refusal::Malformed);
     }
     let client = PeerIdentity::new(inbound.peer.domain, if is_admin { Role::Admin } else { Role::Client }, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
+    inbound.key = key;
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())
 }
@@ -227,6 +230,10 @@ impl Dispatch for Router {
             }
             Err((refusal, reason)) => {
                 self.meter.reject(inbound.service, reason);
+                if inbound.service == NAMESPACE.service {
+                    let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
+                    audit::record_refusal(&caller, NAMESPACE.name(inbound.method), &refusal);
+                }
                 tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
                 self.scope.spawn(inbound.exchange.refuse(refusal));
             }

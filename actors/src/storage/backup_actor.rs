@@ -268,8 +268,8 @@ impl Actor for BackupActor {
                         }
                         match outcome {
                             Ok(()) => tracing::debug!("stored a backup of the metadata"),
-                            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone))) => {
-                                tracing::debug!("the metadata leader has changed during a backup; trying again later");
+                            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone | Refusal::NotPermitted))) => {
+                                tracing::debug!("the metadata leader or its choice has changed during a backup");
                             }
                             Err(error) => tracing::warn!(%error, "cannot store a backup of the metadata; trying again"),
                         }

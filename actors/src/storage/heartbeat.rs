@@ -21,6 +21,7 @@ mod probe;
 
 use crate::runtime::seat::{AskError, Seat};
 use crate::storage::backup_actor::BackupHandle;
+use crate::storage::revocation_keeper::RevocationKeeper;
 use crate::storage::scrub_actor::{ScrubHandle, UnknownChunks};
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
@@ -94,6 +95,8 @@ pub struct HeartbeatArguments {
     pub node: StorageNode,
     /// Receives the requests of the leader to keep backups of the metadata.
     pub backups: BackupHandle,
+    /// The revocation list of this node. The actor keeps it up to date.
+    pub revocations: Arc<RevocationKeeper>,
     /// Checks the chunks of the node. The actor passes on the settings of the cluster.
     pub scrub: ScrubHandle,
     /// The network endpoint of this node. The actor sets its cluster id and incarnation after the registration.
@@ -188,7 +191,12 @@ impl HeartbeatArguments {
                 }
             };
             refused_since = None;
-            if let Err(error) = self.send_heartbeat(&leader, &registered, &position, &mut leaving).await {
+            let ended = tokio::select! {
+                biased;
+                ended = self.send_heartbeat(&leader, &registered, &position, &mut leaving) => ended,
+                never = self.revocations.follow(&leader) => match never {},
+            };
+            if let Err(error) = ended {
                 return error;
             }
             tracing::warn!("the cluster's metadata was recovered; this node registers again");
@@ -226,6 +234,7 @@ impl HeartbeatArguments {
                     }
                     (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
                     position.advance(reply.position);
+                    self.revocations.take_reply(&reply);
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
                     waiting.drain(..).for_each(|port: RpcReplyPort<()>| drop(port.send(())));

@@ -5,6 +5,7 @@ use crate::command::failure::Failure;
 use dfs_client::cluster::ClusterFileError;
 use dfs_client::{ClientError, ErrorKind};
 use dfs_core::refusal::Refusal;
+use dfs_transport::identity::IdentityError;
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
@@ -18,6 +19,8 @@ impl From<ClientError> for Failure {
                 ErrorKind::NotFound => Exit::NotFound,
                 ErrorKind::AlreadyExists => Exit::AlreadyExists,
                 ErrorKind::Refused | ErrorKind::Storage => Exit::Refused,
+                ErrorKind::Denied => Exit::Denied,
+                ErrorKind::Quota => Exit::QuotaExceeded,
                 ErrorKind::Local => Exit::LocalFile,
                 ErrorKind::Changed => Exit::SourceChanged,
             },
@@ -30,18 +33,34 @@ impl From<ClientError> for Failure {
 fn hint(error: &ClientError) -> Option<String> {
     let hint = match error {
         ClientError::Settings(cause) => return Some(cause.fix()),
+        ClientError::Refused(Refusal::AccessDenied { user, right, .. }) => {
+            return Some(format!(
+                "an administrator, or a user with `manage` there, can run: dfs-cli grant DIRECTORY --user {user} --allow {right}"
+            ));
+        }
+        ClientError::Refused(Refusal::NotObserver { user }) => {
+            return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
+        }
+        ClientError::Refused(Refusal::UnknownUser { .. }) => {
+            "see `dfs-cli users list`, or add it with `dfs-cli users add`"
+        }
+        ClientError::Refused(Refusal::UserExists { .. }) => "`dfs-cli users issue` makes another client file for it",
+        ClientError::Refused(Refusal::UserRemoved { .. }) => "choose another name",
+        ClientError::Refused(Refusal::TooManyGrants) => "put the users into a group, and grant the rights to that",
         ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
             "start one with `dfs-cli cluster up`, or choose another with --cluster"
         }
         ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
+        ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
         ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
         ClientError::Unreachable { .. } => "check that the cluster is running and that the addresses are right",
         ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
         ClientError::NotFound { .. } => "see `dfs-cli ls` for the names that exist",
         ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
         ClientError::Replaced { .. } => "run the same command again to replace what the file has now",
-        ClientError::TooFewNodes { .. } => {
-            "see `dfs-cli nodes`; start those that are missing, and free disk space on those that are read-only"
+        ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
+        ClientError::Refused(Refusal::DisksFull { .. }) => {
+            "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the space"
         }
         ClientError::TooFewDomains(_) => {
             "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"
@@ -67,11 +86,26 @@ fn hint(error: &ClientError) -> Option<String> {
             "add a storage node first, or lower the setting replication"
         }
         ClientError::Refused(Refusal::NotPermitted) => {
-            "use a client certificate; changing settings and nodes needs one with the role admin"
+            "use a client certificate; changing settings, nodes and users needs one with the role admin"
         }
         ClientError::Refused(Refusal::RecoveryNeeded) => {
             "keep all data directories, and see `dfs-cli meta recover --help`"
         }
+        ClientError::QuotaExceeded(excess) if excess.reserved > 0 => {
+            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` gives them up; or delete files"
+        }
+        ClientError::QuotaExceeded(_) => {
+            "delete files (`dfs-cli du` shows where they are), or have it raised with `dfs-cli quota`"
+        }
+        ClientError::Refused(Refusal::TrashFull) => "close deleted files in mounts, and try again in a few minutes",
+        ClientError::Refused(Refusal::TooManyUploads) => {
+            "`dfs-cli list --all` shows them, and `dfs-cli abort` gives them up"
+        }
+        ClientError::Refused(Refusal::CrossesMark) => {
+            "a file has several names (hard links); copy it, and delete the source"
+        }
+        ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
+        ClientError::Refused(Refusal::TooManyRevocations) => "create a new authority, and issue all certificates again",
         ClientError::Refused(Refusal::Overloaded) => "try again later",
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
         ClientError::Refused(Refusal::NodeSilent) => "start it with --join, and check its address and certificate",

@@ -3,11 +3,9 @@
 use crate::command::cluster_name::ClusterName;
 use crate::command::failure::Failure;
 use crate::lab::launcher::Layout;
-use crate::local::certificate;
 use crate::view::moment;
 use clap::Args;
-use dfs_client::cluster::ClusterFile;
-use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_client::{Client, ClientSettings};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -110,8 +108,5 @@ impl ClusterArgs {
 /// Creates a client from a cluster file (the addresses and certificates that a client needs), or from the directory
 /// that contains one. Does not connect yet.
 pub fn open(world: &World, path: &Path, settings: ClientSettings) -> Result<Client, Failure> {
-    let file = ClusterFile::find(path).map_err(ClientError::from)?;
-    certificate::refuse_exposed_key(&file.key)?;
-    let identity = file.identity().map_err(ClientError::from)?;
-    Ok(Client::new(world, identity, file.addresses, settings)?)
+    Ok(Client::from_file(world, path, settings)?)
 }

@@ -18,8 +18,7 @@ pub enum Exit {
     AlreadyExists = 4,
     /// The cluster cannot be reached, or cannot respond now. Retrying later may help.
     Unavailable = 5,
-    /// The request cannot be fulfilled: too few nodes, too many copies, no permission, or a byte range outside the
-    /// file.
+    /// The request cannot be fulfilled: too few nodes, too many copies, or a byte range outside the file.
     Refused = 6,
     /// The contents of a file in the cluster cannot be read, or are damaged.
     Integrity = 7,
@@ -29,24 +28,30 @@ pub enum Exit {
     SourceChanged = 9,
     /// The local cluster works, but some of its nodes did not start.
     Incomplete = 10,
+    /// The user lacks a right, or the role of the certificate does not allow the command.
+    Denied = 11,
+    /// A quota is full.
+    QuotaExceeded = 12,
     /// The command was interrupted by Ctrl-C or SIGTERM.
     Interrupted = 130,
 }
 
 impl Exit {
     /// All exit codes in ascending order, each with its description for the help.
-    pub const ALL: [(Exit, &'static str); 12] = [
+    pub const ALL: [(Exit, &'static str); 14] = [
         (Exit::Done, "success"),
         (Exit::Failure, "any other error"),
         (Exit::Usage, "invalid command line or setting; nothing was done"),
         (Exit::NotFound, "the file, node or cluster does not exist"),
         (Exit::AlreadyExists, "the name or path already exists"),
         (Exit::Unavailable, "the cluster is not available; try again later"),
-        (Exit::Refused, "not possible: too few nodes, no permission, or a range outside the file"),
+        (Exit::Refused, "not possible: too few nodes, or a range outside the file"),
         (Exit::Integrity, "stored data is damaged or cannot be read"),
         (Exit::LocalFile, "a local file cannot be read or written"),
         (Exit::SourceChanged, "a local file changed while it was uploaded"),
         (Exit::Incomplete, "some nodes of the local cluster did not start, or copies are missing or misplaced"),
+        (Exit::Denied, "access denied: you lack a right"),
+        (Exit::QuotaExceeded, "a quota is full"),
         (Exit::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
     ];
 
@@ -80,6 +85,6 @@ mod tests {
         let shown = Exit::help();
         assert!(numbers.iter().all(|number| shown.contains(&format!(" {number}  "))));
         numbers.dedup();
-        assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 130]);
+        assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 130]);
     }
 }

@@ -11,7 +11,7 @@ use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use dfs_client::{Client, ClientError, FileName, NameBytes};
+use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes};
 use dfs_core::name::InvalidName;
 use dfs_core::wire::metadata::ListEntry;
 use std::ffi::OsStr;
@@ -134,6 +134,11 @@ impl RemotePath {
             Failure::new(Exit::Usage, "this command does not take the root, or an empty name")
                 .hint("name a file or directory; `dfs-cli ls` shows them")
         })
+    }
+
+    /// Returns the file or directory for a request. It can be the root.
+    pub fn target(&self) -> FileTarget {
+        self.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)
     }
 
     /// Returns the text with which all names below this directory begin.

@@ -1,7 +1,7 @@
 //! Finds the storage nodes that hold a part of a file. The work is bounded, whatever the size of the file.
 
 use crate::verb::admin::why::chunk_range;
-use dfs_client::{Client, ClientError, FileInfo, FileName};
+use dfs_client::{Client, ClientError, FileInfo};
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
 use dfs_core::repair::ChunkExplanation;
@@ -39,8 +39,7 @@ pub struct MappedChunk {
 
 impl ChunkMap {
     /// Maps the chunks of a file from the byte `from` on.
-    pub async fn fetch(client: &Client, name: FileName, from: u64) -> Result<ChunkMap, ClientError> {
-        let file = client.tree().stat(name).await?;
+    pub async fn fetch(client: &Client, file: FileInfo, from: u64) -> Result<ChunkMap, ClientError> {
         let from = from.min(file.size);
         let page = client.tree().extents_page(file.revision(), (from..u64::MAX).into()).await?;
         let (extents, cut) = first_extents(page.extents);

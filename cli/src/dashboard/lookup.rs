@@ -6,8 +6,9 @@
 use super::chunk_map::ChunkMap;
 use super::route::Route;
 use super::snapshot::Snapshot;
+use super::usage_map::UsageMap;
 use crate::view::node_report::{self, NodeReport};
-use dfs_client::{Client, ClientError, FileName, InodeId, WallTime, World};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, WallTime, World};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::{DeletedPage, EntryPage, Health, ListDeleted, ListLevel};
 use parking_lot::Mutex;
@@ -28,7 +29,10 @@ pub enum Subject {
     Node(Box<NodeReport>),
     Directory(EntryPage),
     File(Box<ChunkMap>),
+    /// A file whose chunks the user may not see.
+    FileDetails(Box<FileInfo>),
     Trash(DeletedPage),
+    Usage(UsageMap),
 }
 
 /// The result of a lookup, and when it ended.
@@ -105,14 +109,22 @@ impl Lookups {
                 let request = ListLevel { start: InodeId::ROOT, prefix, after, limit: ROWS_MAX };
                 tree.list_level_page(&request).await.map(Subject::Directory)
             }
-            Route::File { name, from } => {
-                ChunkMap::fetch(client, name, from).await.map(|map| Subject::File(Box::new(map)))
-            }
+            Route::File { name, from } => file(client, name, from).await,
+            Route::Usage { name } => UsageMap::fetch(&tree, name).await.map(Subject::Usage),
             Route::Trash { after } => {
                 let after = after.map(|position| position.to_vec());
                 let request = ListDeleted { prefix: Default::default(), whole_name: false, after, limit: ROWS_MAX };
                 tree.list_deleted_page(&request).await.map(Subject::Trash)
             }
         })
+    }
+}
+
+/// The chunks of a file are shown to observers who may read it.
+async fn file(client: &Client, name: FileName, from: u64) -> Result<Subject, ClientError> {
+    let file = client.tree().stat(name).await?;
+    match ChunkMap::fetch(client, file.clone(), from).await {
+        Err(error) if error.kind() == ErrorKind::Denied => Ok(Subject::FileDetails(Box::new(file))),
+        map => Ok(Subject::File(Box::new(map?))),
     }
 }

@@ -14,6 +14,8 @@ pub mod notice;
 mod overview;
 mod repair;
 mod tone;
+mod treemap;
+mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -68,6 +70,11 @@ impl Context<'_> {
 /// Renders the whole document of a page.
 pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let (title, tab, content) = match route {
+        Route::Overview | Route::Nodes | Route::Node(_) | Route::Events { .. } | Route::AtRisk
+            if !context.snapshot.is_observer =>
+        {
+            ("Your files".to_owned(), Route::Overview, not_observer())
+        }
         Route::Overview => ("Overview".to_owned(), Route::Overview, overview::page(context)),
         Route::Nodes => ("Nodes".to_owned(), Route::Nodes, nodes::page(context)),
         Route::Node(name) => {
@@ -83,6 +90,10 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
                 html! { (files::heading(context, route)) (context.outage_notice()) (files::at_risk(context)) };
             (files::title(route), Route::ROOT, content)
         }
+        Route::Usage { name } => {
+            let content = html! { (usage::heading(name.as_ref())) (looked_up(context, route, lookup)) };
+            (usage::title(name.as_ref()), Route::USAGE, content)
+        }
         Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } => (
             files::title(route),
             Route::ROOT,
@@ -92,13 +103,24 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
     frame(context, &title, &tab, content)
 }
 
-/// Shows a directory, a file or the trash.
+/// Takes the place of the pages about the cluster.
+fn not_observer() -> Markup {
+    let text = html! {
+        "Only members of the group " code { "observers" } " see nodes and events. "
+        a href=(Route::ROOT) { "Browse your files" } "."
+    };
+    html! { div.card { (empty("You can see your files here", text)) } }
+}
+
+/// Shows a directory, a file, the trash or usage.
 fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Markup {
     let Some(Lookup { at, subject }) = lookup else { return context.age_notice(None) };
     let content = match subject {
         Ok(Subject::Directory(page)) => files::directory(route, page),
         Ok(Subject::Trash(page)) => files::trash(context, route, page),
         Ok(Subject::File(map)) => file::page(context, map),
+        Ok(Subject::FileDetails(info)) => file::details_only(info),
+        Ok(Subject::Usage(map)) => usage::page(map),
         Ok(Subject::Node(_)) => html! {},
         Err(error) => html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } },
     };
@@ -109,8 +131,15 @@ fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Ma
 fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Markup {
     let snapshot = context.snapshot;
     let verdict = capitalised(&snapshot.diagnosis.verdict.to_string());
-    let tabs =
-        [("Overview", Route::Overview), ("Nodes", Route::Nodes), ("Files", Route::ROOT), ("Events", Route::EVENTS)];
+    let tabs = [
+        ("Overview", Route::Overview),
+        ("Nodes", Route::Nodes),
+        ("Files", Route::ROOT),
+        ("Usage", Route::USAGE),
+        ("Events", Route::EVENTS),
+    ];
+    let is_shown = |route: &Route| snapshot.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
+    let full_title = if snapshot.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
     let disconnected = html! {
         b { "The dashboard does not respond." }
         " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"
@@ -119,7 +148,7 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         (DOCTYPE)
         html lang="en" {
             head {
-                (notice::head(&format!("{title} · {verdict}")))
+                (notice::head(&full_title))
                 script src="/assets/live.js" defer {}
             }
             body {
@@ -130,14 +159,14 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
                             img src="/assets/icon.svg" alt="" width="24" height="24"; "dfs"
                         }
                         nav.tabs aria-label="Sections" {
-                            @for (text, route) in tabs {
+                            @for (text, route) in tabs.into_iter().filter(|(_, route)| is_shown(route)) {
                                 a href=(route) aria-current=[(route == *tab).then_some("page")] { (text) }
                             }
                         }
                         div.state {
                             small { "Checked at " (time_of_day(snapshot.at)) " UTC" }
                             a #verdict href=(Route::Overview) aria-live="polite" {
-                                (Tone::from(snapshot.diagnosis.verdict).badge(&verdict))
+                                @if snapshot.is_observer { (Tone::from(snapshot.diagnosis.verdict).badge(&verdict)) }
                             }
                         }
                     }

@@ -11,6 +11,7 @@ use dfs_client::diagnosis::Diagnosis;
 use dfs_client::{Client, ClientError, MemberDescriptions, World};
 use dfs_core::id::NodeName;
 use dfs_core::limit::EVENTS_KEPT_MAX;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{ClusterSummary, DegradedFiles};
 use futures_util::future::join_all;
@@ -62,11 +63,33 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let last_report = last.and_then(|last| last.report.clone());
     let (summary, nodes) = match tokio::try_join!(admin.status(), admin.nodes()) {
         Ok(replies) => replies,
+        Err(error @ ClientError::Refused(Refusal::NotObserver { .. })) => {
+            return Snapshot {
+                at: world.wall_clock.now(),
+                diagnosis: Diagnosis::unreachable(&error),
+                has_leader: true,
+                is_observer: false,
+                report: None,
+                members: Vec::new(),
+                events: Arc::default(),
+                traffic: TrafficHistory::default(),
+            };
+        }
         Err(error) => {
             let (diagnosis, members) = without_leader(client, &error, last).await;
             let at = world.wall_clock.now();
             traffic.record(at, None);
-            return Snapshot { at, diagnosis, has_leader: false, report: last_report, members, events, traffic };
+            let is_observer = last.is_none_or(|last| last.is_observer);
+            return Snapshot {
+                at,
+                diagnosis,
+                has_leader: false,
+                is_observer,
+                report: last_report,
+                members,
+                events,
+                traffic,
+            };
         }
     };
     let at = world.wall_clock.now();
@@ -93,7 +116,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let certificates = nodes.certificates(&described);
     let diagnosis = Diagnosis::of(&summary).with_certificates(admin.authority_expires(), certificates, at);
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
-    Snapshot { at, diagnosis, has_leader: true, report, members, events, traffic }
+    Snapshot { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic }
 }
 
 async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<DegradedFiles> {

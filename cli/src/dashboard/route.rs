@@ -27,6 +27,10 @@ pub enum Route {
         from: u64,
     },
     AtRisk,
+    /// The usage of a directory, or of the root.
+    Usage {
+        name: Option<FileName>,
+    },
     /// The items of the trash that follow the position `after`.
     Trash {
         after: Option<NameBytes>,
@@ -49,6 +53,7 @@ struct Parameters {
 impl Route {
     pub const ROOT: Route = Route::Directory { name: None, after: None };
     pub const TRASH: Route = Route::Trash { after: None };
+    pub const USAGE: Route = Route::Usage { name: None };
     pub const EVENTS: Route = Route::Events { before: None };
 
     pub fn directory(name: FileName) -> Route {
@@ -70,6 +75,7 @@ impl Route {
             "files" => Route::Directory { name: name.map(FileName::new).transpose().ok()?, after },
             "file" => Route::File { name: FileName::new(name?).ok()?, from: from.unwrap_or(0) },
             "at-risk" => Route::AtRisk,
+            "usage" => Route::Usage { name: name.map(FileName::new).transpose().ok()? },
             "trash" => Route::Trash { after },
             "events" => Route::Events { before },
             _ => return None,
@@ -93,6 +99,7 @@ impl fmt::Display for Route {
                 ("file", vec![("name", text(Some(name))), ("from", text((*from > 0).then_some(from)))])
             }
             Route::AtRisk => ("at-risk", vec![]),
+            Route::Usage { name } => ("usage", vec![("name", text(name.as_ref()))]),
             Route::Trash { after } => ("trash", vec![("after", text(after.as_ref()))]),
             Route::Events { before } => ("events", vec![("before", text(*before))]),
         };
@@ -132,6 +139,7 @@ mod tests {
             Route::Node("storage-2".parse().unwrap()),
             Route::ROOT,
             Route::Directory { name: Some(name.clone()), after: Some(odd) },
+            Route::Usage { name: Some(name.clone()) },
             Route::File { name, from: 7 },
             Route::AtRisk,
             Route::Trash { after: Some(vec![0, 1, 255].into()) },

@@ -18,6 +18,8 @@ pub struct Snapshot {
     pub diagnosis: Diagnosis,
     /// True if a leader responded to this poll. Otherwise `report` is that of an earlier one.
     pub has_leader: bool,
+    /// False if the user may not see the state of the cluster. The snapshot then has nothing of it.
+    pub is_observer: bool,
     /// Absent if no leader has responded since the dashboard started.
     pub report: Option<Arc<LeaderReport>>,
     /// What the metadata nodes say about themselves.

@@ -2,6 +2,7 @@
 //!
 //! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
 //! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
+//! `issued/` has the certificates of client files and those that were replaced, so that their keys can be revoked.
 //!
 //! Deliberately absent: how certificates are made (`dfs_transport::authority`).
 
@@ -10,24 +11,28 @@ use crate::command::failure::Failure;
 use crate::local::local_file;
 use crate::view::moment::utc;
 use crate::view::output::note;
+use dfs_client::ClientError;
+use dfs_client::cluster::ClusterFile;
 use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
+use dfs_transport::identity::IdentityPart;
 use dfs_transport::world::World;
-use std::fmt::Display;
 use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
 /// What to do about the end of an authority.
 const NEW_AUTHORITY: &str =
     "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
+/// The directory for the copies of certificates.
+const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.
 const CLIENT: &str = "local";
 
@@ -75,7 +80,7 @@ impl CertificateDirectory {
     }
 
     /// Returns the authority if it can still issue certificates. Warns if it expires soon.
-    fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
+    pub fn valid_authority(&self, world: &World) -> Result<Authority, Failure> {
         let (authority, now) = (self.authority()?, world.wall_clock.now());
         let expires = inspect(&self.files("ca").certificate)?.not_after;
         match authority_warning(expires, now) {
@@ -101,17 +106,15 @@ impl CertificateDirectory {
     /// Replaces each certificate and key of this authority in the directory by new ones. Returns the paths of the certificates.
     pub fn renew(&self, world: &World, days: u32) -> Result<Vec<PathBuf>, Failure> {
         let authority = self.valid_authority(world)?;
-        let entries = std::fs::read_dir(&self.0).map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
-        let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        paths.sort();
         let mut renewed = Vec::new();
-        for certificate in paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "pem")) {
+        for certificate in pem_files(&self.0)? {
             let old =
                 read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
             let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
             let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
             let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
             let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
+            self.keep(&read(&files.certificate)?)?;
             self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
             renewed.push(files.certificate);
         }
@@ -151,13 +154,48 @@ impl CertificateDirectory {
         Ok(created)
     }
 
+    /// Keeps a copy of a certificate in `issued/`, and returns its contents.
+    pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
+        let summary = describe(certificate).map_err(|error| Failure::new(Exit::Failure, error))?;
+        let directory = self.0.join(ISSUED);
+        create_private(&directory)?;
+        local_file::replace(&directory.join(format!("{}.pem", summary.key)), certificate.as_bytes(), 0o644)?;
+        Ok(summary)
+    }
+
+    /// Returns the certificates of nodes and clients in the directory and in `issued/`, by role, name and age.
+    pub fn list(&self) -> Result<Vec<CertificateSummary>, Failure> {
+        let (mut paths, issued) = (pem_files(&self.0)?, self.0.join(ISSUED));
+        if issued.exists() {
+            paths.extend(pem_files(&issued)?);
+        }
+        let mut all: Vec<_> =
+            paths.iter().filter_map(|path| inspect(path).ok()).filter(|it| !it.is_authority).collect();
+        all.sort_by_cached_key(|it| (it.role, it.name.clone(), it.not_before, it.key));
+        all.dedup();
+        Ok(all)
+    }
+
     fn write(&self, files: &IdentityFiles, certificate: &str, key: &str) -> Result<(), Failure> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
-        created.map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
+        create_private(&self.0)?;
         // The key comes first: a certificate without its key would look complete.
         local_file::replace(&files.key, key.as_bytes(), 0o600)?;
         local_file::replace(&files.certificate, certificate.as_bytes(), 0o644)
     }
+}
+
+fn create_private(directory: &Path) -> Result<(), Failure> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|cause| Failure::local_file("create directory", directory, &cause))
+}
+
+/// Returns the paths of the PEM files in a directory, sorted.
+fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = std::fs::read_dir(directory).map_err(|cause| Failure::local_file("read", directory, &cause))?;
+    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem"));
+    paths.sort();
+    Ok(paths)
 }
 
 /// Returns how long a certificate remains valid. Zero if it has expired.
@@ -165,35 +203,20 @@ pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
     Duration::from_millis(not_after.0.saturating_sub(now.0))
 }
 
-/// Returns a warning if the certificate of `owner` has less than 30 days left.
-pub fn expiry_warning(owner: &impl Display, expires: WallTime, now: WallTime) -> Option<String> {
-    let warning =
-        || format!("the certificate of {owner} is valid only until {} UTC; see `dfs-cli certs renew`", utc(expires));
-    (remaining(expires, now) < EXPIRY_WARNING).then(warning)
-}
-
 /// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
-pub fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
+fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
     let state = if expires <= now { "expired at" } else { "is valid only until" };
     let warning = || format!("the certificate of the authority {state} {} UTC; {NEW_AUTHORITY}", utc(expires));
     (remaining(expires, now) < EXPIRY_WARNING).then(warning)
 }
 
-/// Reads a certificate file and returns its contents, such as the owner and the validity.
+/// Reads the certificate in a PEM file or a cluster file, and returns its contents, such as the owner and the validity.
 pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
-    describe(&read(path)?).map_err(|cause| unusable(path, &cause))
-}
-
-/// Fails if users other than the owner can access a private key file. A missing file is not an error here.
-pub fn refuse_exposed_key(path: &Path) -> Result<(), Failure> {
-    match path.metadata() {
-        Ok(metadata) if metadata.permissions().mode() & 0o077 != 0 => {
-            let path = path.display();
-            Err(Failure::new(Exit::LocalFile, format_args!("other users can read the private key {path}"))
-                .hint(format_args!("chmod 600 {path}")))
-        }
-        _ => Ok(()),
-    }
+    let pem = match ClusterFile::find(path) {
+        Ok(file) => file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?,
+        Err(_) => read(path)?,
+    };
+    describe(&pem).map_err(|cause| unusable(path, &cause))
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
@@ -220,6 +243,7 @@ mod tests {
     use super::*;
     use dfs_transport::identity::Identity;
     use dfs_transport::world::WallClock;
+    use std::os::unix::fs::PermissionsExt;
 
     #[tokio::test]
     async fn only_certificates_of_the_own_authority_are_renewed() {
@@ -245,14 +269,12 @@ mod tests {
         let (world, parent) = (World::production("test"), tempfile::tempdir().unwrap());
         let directory = CertificateDirectory::new(parent.path());
         directory.complete(&world, []).unwrap();
-        let (ca, client) = (directory.files("ca").certificate, directory.files("client"));
+        let ca = directory.files("ca").certificate;
         let end = inspect(&ca).unwrap().not_after;
         let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
         let soon = WallTime(end.0 - 1000);
         directory.renew(&at(soon), 365).unwrap();
-        let identity = Identity::load(&ca, &client.certificate, &client.key).unwrap();
-        assert_eq!(expiry_warning(&"me", identity.expires(), soon), None);
-        let warning = authority_warning(identity.authority_expires(), soon).unwrap();
+        let warning = authority_warning(end, soon).unwrap();
         assert!(warning.contains("of the authority is valid only until"), "{warning}");
         assert_eq!(authority_warning(end, world.wall_clock.now()), None);
         assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
@@ -273,11 +295,10 @@ mod tests {
         }
         assert_eq!(directory.0.metadata().unwrap().permissions().mode() & 0o777, 0o700);
         let files = directory.files("metadata-1");
-        Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key).unwrap();
-        refuse_exposed_key(&files.key).unwrap();
+        let load = || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
+        load().unwrap();
         std::fs::set_permissions(&files.key, std::fs::Permissions::from_mode(0o640)).unwrap();
-        let error = refuse_exposed_key(&files.key).unwrap_err();
-        assert!(error.hint.is_some_and(|hint| hint.starts_with("chmod 600")));
+        assert!(load().unwrap_err().to_string().contains("chmod 600"));
     }
 
     #[tokio::test]

@@ -1,15 +1,18 @@
 //! Commands for files and directories.
 
+pub mod abort;
 pub mod append;
 pub mod cat;
 pub mod copy;
 pub mod delete;
 pub mod directory;
 pub mod download;
+pub mod du;
 pub mod list;
 pub mod mount;
 pub mod r#move;
 pub mod purge;
+pub mod quota;
 pub mod replication;
 pub mod stat;
 pub mod sync;

@@ -1,16 +1,20 @@
 //! The log of a node: one `tracing` event per line on standard error. Each line names the node.
 
+mod audit;
 mod repeats;
 
 pub use repeats::Repeats;
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use audit::AuditLog;
+use dfs_nodes::AUDIT_TARGET;
 use dfs_nodes::settings::{LogFilter, LogFormat, NodeSettings};
 use std::fmt;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
@@ -22,8 +26,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// Lines that are repeated are dropped. The caller must run [`Repeats::report`], which logs their number.
 pub fn start(settings: &NodeSettings) -> Result<Repeats, Failure> {
     let node = settings.name();
-    let filter = EnvFilter::new(directives(&settings.log_level));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let audit = settings.audit_log.as_deref().map(AuditLog::open).transpose()?;
+    let audit_level = if audit.is_some() { "info" } else { "off" };
+    let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level}", directives(&settings.log_level)));
+    let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     let repeats = Repeats::default();
     let started = match settings.log_format {
         LogFormat::Text => subscriber
@@ -31,6 +38,7 @@ pub fn start(settings: &NodeSettings) -> Result<Repeats, Failure> {
             .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", inner })
             .finish()
             .with(repeats.clone())
+            .with(audit)
             .try_init(),
         LogFormat::Json => subscriber
             .json()
@@ -38,6 +46,7 @@ pub fn start(settings: &NodeSettings) -> Result<Repeats, Failure> {
             .map_event_format(|inner| Named { opening: format!("{{\"node\":\"{node}\","), replaces: "{", inner })
             .finish()
             .with(repeats.clone())
+            .with(audit)
             .try_init(),
     };
     started.map_err(|error| Failure::new(Exit::Failure, format_args!("cannot log: {error}")))?;

@@ -20,6 +20,12 @@ impl Client {
         upload::stage(&self.context, source, request).await
     }
 
+    /// Gives up staged bytes that no commit will use, so that they no longer count against quotas. Waits only briefly for the
+    /// metadata leader. Without a reply, the upload expires later.
+    pub async fn abort(&self, upload: StagedUpload) {
+        upload.abort(&self.context).await;
+    }
+
     /// Returns a writer with default options, which commits staged bytes.
     #[must_use]
     pub fn writer(&self) -> FileWriter<'_> {

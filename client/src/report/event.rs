@@ -8,7 +8,7 @@ use super::timestamp::rfc3339;
 use dfs_core::id::NodeName;
 use dfs_core::settings::SettingChange;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{Decision, Event, StartKind};
+use dfs_core::wire::metadata::{ChangedGrant, ChangedQuota, Decision, Event, StartKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -19,8 +19,8 @@ pub struct EventReport {
     pub number: u64,
     /// When the decision was made, as in RFC 3339.
     pub time: String,
-    /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery` or
-    /// `session`.
+    /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery`,
+    /// `session`, `access`, `quota` or `redundancy`.
     pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
@@ -60,6 +60,14 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
         Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
         Decision::SessionEnded { .. } => "session",
+        Decision::UserAdded { .. }
+        | Decision::UserRemoved { .. }
+        | Decision::MembershipSet { .. }
+        | Decision::GrantChanged { .. }
+        | Decision::KeyRevoked { .. }
+        | Decision::RevocationsReturned { .. } => "access",
+        Decision::QuotaChanged { .. } => "quota",
+        Decision::RedundancySet { .. } => "redundancy",
     }
 }
 
@@ -88,6 +96,11 @@ fn sentence(decision: &Decision) -> String {
             let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
             format!("{by} has set {}", changes.iter().map(shown).collect::<Vec<_>>().join(" "))
         }
+        Decision::KeyRevoked { by, key } => format!("{by} has revoked key {key}"),
+        Decision::RevocationsReturned { node, entries } => {
+            let entries = count(*entries, "revocation", "revocations");
+            format!("{} has returned {entries} that a recovery had lost", storage(*node))
+        }
         Decision::RepairBegan { replicas, bytes } => format!("missing copies: {replicas} ({})", ByteCount(*bytes)),
         Decision::RepairStuck { reason, chunks } => format!("{reason}; waiting chunks: {chunks}"),
         Decision::RepairEnded { replicas, took } => {
@@ -105,6 +118,28 @@ fn sentence(decision: &Decision) -> String {
             Some(by) => format!("{by} has ended session {session} of {label:?}, and released its locks"),
             None => format!("session {session} of {label:?} has expired, and lost its locks"),
         },
+        Decision::UserAdded { by, user, home: None } => format!("{by} has added the user {user}"),
+        Decision::UserAdded { by, user, home: Some((place, quota)) } => {
+            format!("{by} has added the user {user}, with all rights on {place}; quota: {quota}")
+        }
+        Decision::UserRemoved { by, user } => format!("{by} has removed the user {user}"),
+        Decision::MembershipSet { by, user, group, is_member: true } => {
+            format!("{by} has added {user} to the group {group}")
+        }
+        Decision::MembershipSet { by, user, group, .. } => format!("{by} has removed {user} from the group {group}"),
+        Decision::GrantChanged { by, principal, change: ChangedGrant { place, before, after } } => {
+            format!("{by} has changed the rights of {principal} on {place} from {before} to {after}")
+        }
+        Decision::QuotaChanged { by, change: ChangedQuota { place, before, after } } => {
+            format!("{by} has changed the quota of {place} from {before} to {after}")
+        }
+        Decision::RedundancySet { by, place, copies, others } => {
+            let copies = count((*copies).into(), "copy", "copies");
+            match others {
+                0 => format!("{by} has set {place} to {copies}"),
+                _ => format!("{by} has set {place} and {} to {copies}", count(*others, "other name", "other names")),
+            }
+        }
         Decision::UnknownChunksDiscarded { by } => {
             format!("{by} has given up the chunks of files that recoveries have lost")
         }

@@ -1,11 +1,11 @@
 //! The report about files that lack replicas, according to the metadata.
 
-use dfs_core::id::NodeName;
+use dfs_core::id::{InodeId, NodeName};
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{ChunkTotals, Health, StorageNodeInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The chunks of the cluster, and the files whose chunks are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -23,6 +23,9 @@ pub struct FsckReport {
     /// The storage nodes that have not compared their chunks with the metadata since their start. Some of their
     /// replicas may be missing.
     pub unchecked_nodes: Vec<String>,
+    /// The ids of the directories whose recorded usage differs from their entries, at most 1,000. Null unless an administrator
+    /// runs the command.
+    pub wrong_usage: Option<Vec<u64>>,
     /// The files with chunks at risk, ordered by name. Of copies of the same file, at most eight are listed.
     pub files: Vec<FileAtRiskReport>,
 }
@@ -35,6 +38,7 @@ impl FsckReport {
         files: &BTreeMap<FileName, ChunkTotals>,
         truncated: bool,
         unchecked_nodes: &[String],
+        wrong_usage: Option<&BTreeSet<InodeId>>,
     ) -> FsckReport {
         let files = files.iter().map(|(name, file)| FileAtRiskReport { name: name.clone(), at_risk: (*file).into() });
         FsckReport {
@@ -43,6 +47,7 @@ impl FsckReport {
             copies: totals.copies,
             truncated,
             unchecked_nodes: unchecked_nodes.to_vec(),
+            wrong_usage: wrong_usage.map(|wrong| wrong.iter().map(|directory| directory.0).collect()),
             files: files.collect(),
         }
     }

@@ -12,6 +12,7 @@ use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::flow::Admission;
 use dfs_core::limit::{SMALL_FILE_BYTES_MAX, SMALL_FILE_MS};
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{ChunkWritten, WriteChunk};
 use dfs_core::wire::metadata::{ChunkReport, GroupPlacement, PrepareBlob, SmallUpload, UploadedBytes};
 use std::time::Duration;
@@ -44,7 +45,10 @@ pub(super) async fn stage(
     // The permit of the leader expires, so the chunk waits for its turn first.
     let admission = client.sending.admit(size).await;
     let began = Instant::now();
-    let prepared = client.leader.ask(&prepare, Subject::Upload(&request.target)).await?;
+    let prepared = match client.leader.ask(&prepare, Subject::Upload(&request.target)).await {
+        Err(ClientError::Refused(Refusal::TooManyUploads)) => return Ok(None),
+        prepared => prepared?,
+    };
     let report = send(client, &prepared.placement, chunk, patience, admission).await;
     let report = report.filter(|_| began.elapsed() <= TIME_MAX);
     let upload = report.map(|chunk| Box::new(SmallUpload { prepared, chunk_size, chunk }));

@@ -1,6 +1,7 @@
 //! An upload between its last chunk and its commit.
 
-use dfs_core::wire::metadata::UploadedBytes;
+use crate::context::ClientContext;
+use dfs_core::wire::metadata::{AbortUpload, UploadedBytes};
 
 /// Uploaded bytes that are durable, and not yet part of a file. At most one commit can use them. The default has no bytes.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +15,13 @@ impl StagedUpload {
             None => 0,
             Some(UploadedBytes::Open(upload)) => upload.size,
             Some(UploadedBytes::Small(upload)) => upload.chunk.length.into(),
+        }
+    }
+
+    /// Implements [`Client::abort`](crate::Client::abort).
+    pub(crate) async fn abort(&self, client: &ClientContext) {
+        if let Some(UploadedBytes::Open(upload)) = &self.0 {
+            client.abort(AbortUpload { blob: upload.blob, nonce: Some(upload.nonce) }).await;
         }
     }
 

@@ -6,7 +6,7 @@
 use super::{FileChange, FileWriter, Merging};
 use crate::context::ClientContext;
 use crate::download::{DownloadRequest, FileReader, FileSnapshot, list_page};
-use crate::error::ClientError;
+use crate::error::{ClientError, ErrorKind};
 use crate::source::ReaderSource;
 use crate::tree::Tree;
 use crate::upload::{self, StageRequest, StagedUpload};
@@ -82,7 +82,9 @@ pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: Fi
             let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), file.size);
             let ranges = Vec::from_iter(span.overlap((0..file.size).into()).map(EditedRange::hole));
             let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
-            writer.write(&mut Rewrite { client, file: FileSnapshot::new(file), commit }).await?;
+            writer
+                .write(&mut Rewrite { client, file: FileSnapshot::new(file), commit, staged: StagedUpload::default() })
+                .await?;
         }
         Ok(None)
     };
@@ -173,8 +175,17 @@ impl Merger<'_> {
         let whole = Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, self.file.size);
         let (base, ranges) = (Some(self.file.revision()), spans.into_iter().map(EditedRange::uploaded).collect());
         let commit = Commit { base, ranges, mode: CommitMode::Merge, ..whole };
-        let mut step = Rewrite { client: self.client, file: FileSnapshot::new(self.file.clone()), commit };
-        let merged = FileWriter::new(self.client).write(&mut step).await?.file;
+        let mut step = Rewrite {
+            client: self.client,
+            file: FileSnapshot::new(self.file.clone()),
+            commit,
+            staged: StagedUpload::default(),
+        };
+        let merged = FileWriter::new(self.client).write(&mut step).await;
+        if merged.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable) {
+            step.staged.abort(self.client).await;
+        }
+        let merged = merged?.file;
         (self.is_written, self.file) = (merged.commit != self.file.commit, merged);
         Ok(())
     }
@@ -185,6 +196,8 @@ struct Rewrite<'a> {
     client: &'a Arc<ClientContext>,
     file: Arc<FileSnapshot>,
     commit: Commit<()>,
+    /// The upload of the last round.
+    staged: StagedUpload,
 }
 
 impl FileChange for Rewrite<'_> {
@@ -199,27 +212,39 @@ impl FileChange for Rewrite<'_> {
     }
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
-        let spans = commit.ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
-        let (client, file) = (Arc::clone(self.client), Arc::clone(&self.file));
-        let reading = DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() };
-        let reader = FileReader::new(client, file, GroupPage::default(), spans, &reading);
-        if reader.remaining() == 0 {
-            return Ok(StagedUpload::default());
-        }
-        let request = StageRequest {
-            size_hint: Some(reader.remaining()),
-            chunk_size: self.file.info.chunk_size,
-            parallel: PARALLEL,
-            ..StageRequest::new(UploadTarget::Inode(self.file.info.inode))
-        };
-        upload::stage(self.client, ReaderSource(reader), request).await.map_err(|error| match error {
-            // The source is the cluster itself.
-            ClientError::Source(error) => error.downcast().unwrap_or_else(ClientError::Source),
-            error => error,
-        })
+        let target = UploadTarget::Inode(self.file.info.inode);
+        self.staged = stage_from_file(self.client, Arc::clone(&self.file), &commit.ranges, target).await?;
+        Ok(self.staged.clone())
     }
 
     fn discard_upload(&mut self, _: ClientError) -> Result<(), ClientError> {
         Ok(())
     }
+}
+
+/// Uploads the bytes that a file has in the uploaded ones of these ranges.
+pub(super) async fn stage_from_file(
+    client: &Arc<ClientContext>,
+    file: Arc<FileSnapshot>,
+    ranges: &[EditedRange],
+    target: UploadTarget,
+) -> Result<StagedUpload, ClientError> {
+    let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+    if spans.is_empty() {
+        return Ok(StagedUpload::default());
+    }
+    let (reading, chunk_size) =
+        (DownloadRequest { parallel: PARALLEL, ..DownloadRequest::default() }, file.info.chunk_size);
+    let reader = FileReader::new(Arc::clone(client), file, GroupPage::default(), spans, &reading);
+    let request = StageRequest {
+        size_hint: Some(reader.remaining()),
+        chunk_size,
+        parallel: PARALLEL,
+        ..StageRequest::new(target)
+    };
+    upload::stage(client, ReaderSource(reader), request).await.map_err(|error| match error {
+        // The source is the cluster itself.
+        ClientError::Source(error) => error.downcast().unwrap_or_else(ClientError::Source),
+        error => error,
+    })
 }

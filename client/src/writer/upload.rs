@@ -128,9 +128,9 @@ impl<'a, S: Source> SourceUpload<'a, S> {
         SourceUpload { stager, layout, destination, staged: None }
     }
 
-    /// Reports the last progress, after the commit.
-    pub(crate) fn finish(self) {
-        self.stager.finish();
+    /// Reports the last progress after the commit, or aborts the upload if the `error` of the write ends it for good.
+    pub(crate) async fn finish(self, error: Option<&ClientError>) {
+        self.stager.finish(error).await;
     }
 }
 

@@ -420,12 +420,14 @@ impl Dispatch for Member {
                 OpenEntry::METHOD => {
                     let open = |r: OpenEntry| {
                         let entry = metadata.with(|it| it.find(&r.target));
-                        Ok(OpenedEntry { entry, locations: GroupPage::default() })
+                        Ok(OpenedEntry { entry, rights: Rights::ALL, locations: GroupPage::default() })
                     };
                     answer(inbound, metadata, leading, open).await;
                 }
                 FindEntry::METHOD => {
-                    answer(inbound, metadata, leading, |r: FindEntry| Ok(metadata.with(|it| it.find(&r.target)))).await;
+                    let found =
+                        |target| FoundEntry { entry: metadata.with(|it| it.find(&target)), rights: Rights::ALL };
+                    answer(inbound, metadata, leading, |r: FindEntry| Ok(found(r.target))).await;
                 }
                 ListFiles::METHOD => answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list(&r)))).await,
                 ListDeleted::METHOD => {

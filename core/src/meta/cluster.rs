@@ -5,4 +5,5 @@ pub mod history;
 pub mod membership;
 pub mod query;
 pub mod request;
+pub mod revocation;
 pub mod storage_nodes;

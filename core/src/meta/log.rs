@@ -1,4 +1,5 @@
 //! The entries and commands of the Raft log.
 
+mod authorization;
 pub mod command;
 pub mod entry;

@@ -1,5 +1,6 @@
 //! The records of the state. The order of their fields and variants is the storage format.
 
+mod access;
 mod blob;
 mod cluster;
 mod counters;
@@ -12,6 +13,7 @@ mod trash;
 mod usage;
 mod version;
 
+pub use access::*;
 pub use blob::*;
 pub use cluster::*;
 pub use counters::*;

@@ -1,5 +1,6 @@
 //! The state machine on a map in memory, and requests for it.
 
+mod access;
 mod budget;
 mod client;
 mod consistency;
@@ -21,6 +22,7 @@ mod layers;
 mod level;
 mod link;
 mod listing;
+mod mark;
 mod membership;
 mod merge;
 mod model;
@@ -28,6 +30,7 @@ mod oracle;
 mod overlay;
 mod proof;
 mod purge;
+mod quota;
 mod receipts;
 mod reclaim;
 mod recovery;
@@ -35,7 +38,9 @@ mod refused_commit;
 mod removal;
 mod rename;
 mod reports;
+mod reservation;
 mod resume;
+mod revocation;
 mod session;
 mod small_file;
 mod start;
@@ -43,11 +48,24 @@ mod stored_types;
 mod surplus;
 mod times;
 mod trash;
+mod trash_bound;
 mod upload;
+mod usage;
 mod version;
 
+use super::blob::allocation::allocation_state;
+use super::cluster::event::events;
+use super::commit::resume::locate_upload;
+use super::commit::upload::creation_state;
+use super::inode::content::{list_extents, locate};
+use super::session::claim::{find_conflict, find_unlinked, list_claims};
+use super::session::lifetime::session_lease;
 use super::state::*;
 use super::table::Record;
+use super::tree::attribute::{find_entry, stat};
+use super::tree::level::list_level;
+use super::tree::listing::list;
+use super::tree::replication::show_replication;
 use super::*;
 use crate::checksum::Digest;
 use crate::id::{
@@ -70,6 +88,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
+/// The client of most tests.
+pub const ADMIN: &str = "client";
 /// The chunk size of most tests.
 pub const CHUNK: u32 = 65_536;
 /// The random part of all blob ids.
@@ -146,7 +166,7 @@ pub struct Machine {
     pub log: Vec<Entry>,
     pub now: u64,
     pub leadership: LeadershipId,
-    /// The name of the client that sends the next requests.
+    /// The name of the client that sends the next requests. Only [`ADMIN`] passes every check of rights.
     pub user: &'static str,
     /// The operation of the next requests.
     pub operation: OperationId,
@@ -164,7 +184,7 @@ fn delete_grace_ms() -> u64 {
 impl Machine {
     /// Creates a cluster with storage nodes 1 to `nodes`.
     pub fn with_nodes(nodes: u64) -> Machine {
-        let mut machine = Machine { user: "client", ..Machine::default() };
+        let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
         machine.apply(Initialise { cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
         for node in 1..=nodes {
@@ -185,9 +205,18 @@ impl Machine {
         self.state.write(state.into_changes());
     }
 
+    fn caller(&self) -> Caller {
+        if self.user == ADMIN { Caller::Admin(ADMIN.to_owned()) } else { Caller::Client(self.user.to_owned()) }
+    }
+
+    /// Returns the queries of the client.
+    pub fn access(&self) -> Access<'_> {
+        Access::of(&self.state, &self.caller()).unwrap()
+    }
+
     /// Returns the next entry.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
-        Entry::new(ClusterTime(self.now), self.leadership, Caller::Client(self.user.to_owned()), command)
+        Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command)
     }
 
     /// Applies an entry. A refused entry must change only what a tick changes.

@@ -9,6 +9,8 @@ pub mod link;
 pub mod listing;
 pub mod path;
 pub mod quota;
+pub mod recount;
 pub mod removal;
 pub mod rename;
 pub mod replication;
+pub mod usage;

@@ -80,6 +80,7 @@ pub struct NewInode {
     /// Without permissions or an owner, it gets those of the file that it replaces.
     pub attributes: FileAttributes,
     /// The number of copies. If absent, it is that of the upload or the directory, and at least that of the base.
+    /// Without the right `manage`, it can only be that of the directory.
     pub replication: Option<u8>,
 }
 

@@ -1,7 +1,7 @@
 //! What the cluster and its operators have decided.
 
-use super::{NodeAddress, NodeMode};
-use crate::id::{History, NodeId, SessionId};
+use super::{ChangedGrant, ChangedQuota, EventPlace, NodeAddress, NodeMode, Principal, Quota};
+use crate::id::{History, KeyId, NodeId, SessionId};
 use crate::liveness::HealthChange;
 use crate::location::Location;
 use crate::repair::{BalanceSummary, WaitReason};
@@ -128,6 +128,20 @@ pub enum Decision {
         /// The name of the operator.
         by: String,
     },
+    /// An operator revoked a key.
+    KeyRevoked {
+        /// The name of the operator.
+        by: String,
+        /// The key.
+        key: KeyId,
+    },
+    /// A storage node returned entries of the revocation list that a recovery had lost.
+    RevocationsReturned {
+        /// The storage node.
+        node: NodeId,
+        /// Number of entries that the metadata lacked.
+        entries: u64,
+    },
     /// A session that had locks or held files has ended.
     SessionEnded {
         /// The session.
@@ -136,6 +150,60 @@ pub enum Decision {
         label: String,
         /// Who has ended it; absent if it has expired.
         by: Option<String>,
+    },
+    /// An administrator added a user.
+    UserAdded {
+        /// The name of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The directory on which it got all rights, and the quota that this got.
+        home: Option<(EventPlace, Quota)>,
+    },
+    /// An administrator removed a user.
+    UserRemoved {
+        /// The name of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+    },
+    /// An administrator added a user to a group, or removed it.
+    MembershipSet {
+        /// The name of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The name of the group.
+        group: String,
+        /// True if the user is a member now.
+        is_member: bool,
+    },
+    /// A grant was made, changed or removed.
+    GrantChanged {
+        /// Who has changed it.
+        by: String,
+        /// Whose grant it is.
+        principal: Principal,
+        /// The directory, and the rights before and after.
+        change: ChangedGrant,
+    },
+    /// A quota was set, changed or lifted.
+    QuotaChanged {
+        /// Who has changed it.
+        by: String,
+        /// The directory, and the limits before and after.
+        change: ChangedQuota,
+    },
+    /// The number of copies of a file or directory was set.
+    RedundancySet {
+        /// Who has set it.
+        by: String,
+        /// The file or directory.
+        place: EventPlace,
+        /// The number of copies.
+        copies: u8,
+        /// Number of other files that the same user gave the same number right afterwards.
+        others: u64,
     },
 }
 
@@ -151,6 +219,27 @@ pub enum StartKind {
 }
 
 impl Decision {
+    /// Returns the file or directory that the decision names, so that the name can be hidden from a reader.
+    pub fn place_mut(&mut self) -> Option<&mut EventPlace> {
+        match self {
+            Decision::GrantChanged { change: ChangedGrant { place, .. }, .. }
+            | Decision::QuotaChanged { change: ChangedQuota { place, .. }, .. }
+            | Decision::RedundancySet { place, .. } => Some(place),
+            Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
+            _ => None,
+        }
+    }
+
+    /// Counts `next` in this decision, if it does the same to another file. Otherwise, a change of many files would push all
+    /// other events out of the log.
+    pub fn absorb(&mut self, next: &Decision) -> bool {
+        let Decision::RedundancySet { by, copies, others, .. } = self else { return false };
+        let is_same =
+            matches!(next, Decision::RedundancySet { by: user, copies: number, .. } if user == by && number == copies);
+        *others += u64::from(is_same);
+        is_same
+    }
+
     /// Returns the storage node that the decision is about, if any.
     #[must_use]
     pub fn storage_node(&self) -> Option<NodeId> {
@@ -158,11 +247,13 @@ impl Decision {
             Decision::StorageNodeStarted { node, .. }
             | Decision::HealthChanged { node, .. }
             | Decision::ModeSet { node, .. }
+            | Decision::RevocationsReturned { node, .. }
             | Decision::DiskFailing { node, .. } => Some(*node),
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
             | Decision::MetadataNodeRemoved { .. }
             | Decision::SettingsChanged { .. }
+            | Decision::KeyRevoked { .. }
             | Decision::RepairBegan { .. }
             | Decision::RepairStuck { .. }
             | Decision::RepairEnded { .. }
@@ -170,6 +261,12 @@ impl Decision {
             | Decision::RebalanceEnded { .. }
             | Decision::MetadataRecovered { .. }
             | Decision::SessionEnded { .. }
+            | Decision::UserAdded { .. }
+            | Decision::UserRemoved { .. }
+            | Decision::MembershipSet { .. }
+            | Decision::GrantChanged { .. }
+            | Decision::QuotaChanged { .. }
+            | Decision::RedundancySet { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

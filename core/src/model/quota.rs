@@ -1,7 +1,7 @@
 //! Quotas: limits for the tree below a directory.
 
-use super::FileTarget;
-use crate::id::{BlobNumber, UploadNonce};
+use super::{EventPlace, FileTarget};
+use crate::id::{BlobNumber, InodeId, UploadNonce};
 use crate::name::NameBytes;
 use crate::unit::ByteCount;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,17 @@ pub struct SetQuota {
     pub target: FileTarget,
     /// The new limits.
     pub change: QuotaChange,
+}
+
+/// The result of [`SetQuota`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedQuota {
+    /// The directory.
+    pub place: EventPlace,
+    /// Its limits before the change.
+    pub before: Quota,
+    /// Its limits now.
+    pub after: Quota,
 }
 
 /// A change of the limits of a quota.
@@ -65,7 +76,9 @@ pub struct AbortUpload {
 /// The quota that a request would exceed. All numbers are bytes, or files and directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaExcess {
-    /// The whole name of the directory with the quota; empty for the root.
+    /// The directory with the quota.
+    pub inode: InodeId,
+    /// Its whole name; empty for the root. It is `#` and the id if the caller may not see it.
     pub directory: NameBytes,
     /// Which of its limits is too low.
     pub kind: QuotaKind,

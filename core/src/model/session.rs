@@ -42,6 +42,13 @@ impl Lock {
     /// The range of a lock of the whole file, however long it becomes.
     pub const WHOLE_FILE: Range<u64> = 0..1 << 63;
 
+    /// Returns true if this lock excludes everybody that `other` excludes.
+    #[must_use]
+    pub fn covers(&self, other: &Lock) -> bool {
+        let contains = self.range.start <= other.range.start && other.range.end <= self.range.end;
+        contains && self.kind == other.kind && self.mode >= other.mode
+    }
+
     /// Returns true if two owners cannot have both locks.
     #[must_use]
     pub fn conflicts_with(&self, other: &Lock) -> bool {

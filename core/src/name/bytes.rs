@@ -34,6 +34,12 @@ impl NameBytes {
         NameBytes(bytes)
     }
 
+    /// Returns the whole name of a directory for people: `/` if it is the empty name of the root.
+    #[must_use]
+    pub fn or_root(&self) -> NameBytes {
+        if self.is_empty() { "/".into() } else { self.clone() }
+    }
+
     /// Returns the bytes without the slashes at their end.
     #[must_use]
     pub fn without_slash(&self) -> &[u8] {

@@ -137,7 +137,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
-        about: "time for which a client can use storage nodes without asking the metadata leader again",
+        about: "time for which a client can write to storage nodes without asking the metadata leader again",
     },
     ClusterSetting {
         key: SettingKey::DeleteGraceMs,

@@ -8,8 +8,9 @@ pub use crate::model::replica::*;
 use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
-use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
 use crate::location::Location;
+use crate::model::Revoked;
 use crate::settings::ClusterSettings;
 use crate::slowness::SlowPeer;
 use crate::time::ClusterTime;
@@ -146,6 +147,45 @@ pub struct HeartbeatReply {
     pub settings: ClusterSettings,
     /// Copies of which there are too many. The node asks with [`DropCopies`] before it deletes them.
     pub surplus: Vec<InventoryRecord>,
+    /// The length of the revocation list. The node requests the entries that it lacks with [`FetchRevocations`].
+    pub revocations: u64,
+}
+
+/// Requests up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries of the revocation list, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FetchRevocations {
+    /// The number of entries to skip.
+    pub first: u64,
+}
+
+/// Returns entries of the revocation list that the metadata has lost in a recovery.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReturnRevocations(pub SignedRevocations);
+
+/// A page of the revocation list, signed by a metadata leader. So a stolen storage node cannot invent entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedRevocations {
+    /// The entries, oldest first.
+    pub entries: Vec<Revoked>,
+    /// The signature of [`SignedRevocations::message`].
+    pub signature: CertifiedSignature,
+}
+
+impl SignedRevocations {
+    /// Returns the bytes that a leader of `cluster` signs. Nothing that TLS signs begins like them (RFC 8446, section 4.4.3).
+    #[must_use]
+    pub fn message(cluster: ClusterId, entries: &[Revoked]) -> Vec<u8> {
+        crate::encoding::encode_after(b"dfs revocations\0", &(cluster, entries))
+    }
+}
+
+/// A signature with the key of a certificate. The certificate of the authority is enough to check it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertifiedSignature {
+    /// The certificate of the signer, and any intermediate ones, as DER.
+    pub chain: Vec<Vec<u8>>,
+    /// The signature, in the form that TLS 1.3 uses for this kind of key.
+    pub bytes: Vec<u8>,
 }
 
 /// A part of the metadata's list of freed content, which no file uses any more.

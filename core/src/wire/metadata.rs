@@ -4,6 +4,7 @@
 //! of chunks by blob, position and epoch. All changes of files, directories and settings have a [`RequestKey`], and are
 //! executed only once. They carry values of the [`model`](crate::model), which this module exports too.
 
+mod access;
 mod backup;
 mod cluster;
 mod description;
@@ -14,9 +15,12 @@ mod listing;
 mod once;
 mod operation;
 mod resume;
+mod revocation;
 mod session;
 mod upload;
+mod usage;
 
+pub use access::*;
 pub use backup::*;
 pub use cluster::*;
 pub use description::*;
@@ -27,9 +31,12 @@ pub use listing::*;
 pub use once::Once;
 pub use operation::*;
 pub use resume::*;
+pub use revocation::*;
 pub use session::*;
 pub use upload::*;
+pub use usage::*;
 
+pub use crate::model::access::*;
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upload::*};

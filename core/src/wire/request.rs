@@ -1,8 +1,8 @@
 //! All requests between clients and nodes, in one table.
 //!
 //! A row has the number of the request within its service, the name of the request in logs and metrics, its type, the
-//! type of its reply, and the roles that can send the request. Numbers are part of the wire format and are never
-//! reused. An `Admin` can also send what a `Client` can.
+//! type of its reply, the roles that can send the request, and the [`Requirement`] for a client. Numbers are part of
+//! the wire format and are never reused. An `Admin` can also send what a `Client` can.
 //!
 //! The requests of the Raft protocol are declared next to the Raft engine, which owns their types. They use the same
 //! macro.
@@ -23,86 +23,106 @@ crate::requests! {
     /// Requests about files, directories and the cluster. Every metadata node serves `who_leads` and
     /// `forward_request`, and the metadata leader serves all others. A forwarded request gets its usual reply.
     pub NAMESPACE: Namespace {
-        1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata];
-        2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata];
-        3  commit           Once<Commit>             => Committed         [Client, Metadata];
-        4  stat_file        StatFile                 => FileInfo          [Client, Metadata];
-        5  list_files       ListFiles                => EntryPage         [Client, Metadata];
-        6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata];
-        7  delete_file      Once<DeleteFile>         => FileInfo          [Client, Metadata];
-        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage];
-        9  list_nodes       ListNodes                => NodePage          [Client, Metadata];
-        10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata];
-        11 move_name        Once<MoveName>           => MovedName         [Client, Metadata];
-        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata];
-        13 change_settings  Once<ChangeSettings>     => ClusterSettings   [Admin, Metadata];
-        14 resume_upload    ResumeUpload             => FoundUpload       [Client, Metadata];
-        15 locate_upload    LocateUpload             => UploadPage        [Client, Metadata];
-        16 list_level       ListLevel                => EntryPage         [Client, Metadata];
-        17 list_uploads     ListUploads              => UploadList        [Client, Metadata];
-        18 node_history     NodeHistory              => NodeHealthHistory [Client, Metadata];
-        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata];
-        20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata];
-        21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata];
-        22 forward_request  ForwardRequest           => ()                [Client];
-        23 serve_forwarded  ServeForwarded           => ()                [Metadata];
-        24 read_backup      ReadBackup               => BackupPage        [Client, Metadata, Storage];
-        25 make_directory   Once<MakeDirectory>      => DirectoryInfo     [Client, Metadata];
-        26 remove_directory Once<RemoveDirectory>    => ()                [Client, Metadata];
-        27 make_link        Once<MakeLink>           => ListEntry         [Client, Metadata];
-        28 list_extents     ListExtents              => ExtentList        [Client, Metadata];
-        29 list_deleted     ListDeleted              => DeletedPage       [Client, Metadata];
-        30 delete_files     Once<DeleteFiles>        => Vec<bool>         [Client, Metadata];
-        31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata];
-        32 reserve_inodes   Once<ReserveInodes>      => Range<InodeId>    [Client, Metadata];
-        33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata];
-        34 count_copies     CountCopies              => CountedCopies     [Client, Metadata];
-        35 open_entry       OpenEntry                => OpenedEntry       [Client, Metadata];
-        36 set_replication  Once<SetReplication>     => Replication       [Client, Metadata];
-        37 show_replication ShowReplication          => Replication       [Client, Metadata];
-        38 list_events      ListEvents               => Vec<(u64, Event)> [Client, Metadata];
-        39 find_receipts    FindReceipts             => FoundReceipts     [Client, Metadata];
-        40 explain_chunks   ExplainChunks            => ExplainedChunks   [Client, Metadata];
-        41 find_entry       FindEntry                => Option<ListEntry> [Client, Metadata];
-        42 set_attributes   Once<SetAttributes>      => ListEntry         [Client, Metadata];
-        43 discard_unknown  DiscardUnknown           => ()                [Admin, Metadata];
-        44 purge            Once<Purge>              => Purged            [Client, Metadata];
-        45 exchange_names   Once<ExchangeNames>      => [ListEntry; 2]    [Client, Metadata];
-        46 open_session     Once<OpenSession>        => SessionId         [Client, Metadata];
-        47 renew_session    RenewSession             => Duration          [Client, Metadata];
-        48 end_session      EndSession               => ()                [Client, Metadata];
-        49 set_claim        SetClaim                 => ClaimOutcome      [Client, Metadata];
-        50 find_conflict    FindConflict             => Option<Lock>      [Client, Metadata];
-        51 find_unlinked    FindUnlinked             => Vec<InodeId>      [Client, Metadata];
-        52 list_sessions    ListSessions             => Vec<SessionInfo>  [Client, Metadata];
-        53 list_claims      ListClaims               => Vec<ClaimInfo>    [Client, Metadata];
-        54 list_degraded    ListDegradedFiles        => DegradedFiles     [Client, Metadata];
+        1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata] Write;
+        2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata] Write;
+        3  commit           Once<Commit>             => Committed         [Client, Metadata] Write;
+        4  stat_file        StatFile                 => FileInfo          [Client, Metadata] Lookup;
+        5  list_files       ListFiles                => EntryPage         [Client, Metadata] List;
+        6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata] Read;
+        7  delete_file      Once<DeleteFile>         => FileInfo          [Client, Metadata] Write;
+        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage] Role;
+        9  list_nodes       ListNodes                => NodePage          [Client, Metadata] Observer;
+        10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata] Observer;
+        11 move_name        Once<MoveName>           => MovedName         [Client, Metadata] Write;
+        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata] User;
+        13 change_settings  Once<ChangeSettings>     => ClusterSettings   [Admin, Metadata]  Admin;
+        14 resume_upload    ResumeUpload             => FoundUpload       [Client, Metadata] Write;
+        15 locate_upload    LocateUpload             => UploadPage        [Client, Metadata] Write;
+        16 list_level       ListLevel                => EntryPage         [Client, Metadata] List;
+        17 list_uploads     ListUploads              => UploadList        [Client, Metadata] List;
+        18 node_history     NodeHistory              => NodeHealthHistory [Client, Metadata] Observer;
+        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata] User;
+        20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata]  Admin;
+        21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata]  Admin;
+        22 forward_request  ForwardRequest           => ()                [Client]           Role;
+        23 serve_forwarded  ServeForwarded           => ()                [Metadata]         Role;
+        24 read_backup      ReadBackup               => BackupPage        [Admin, Metadata, Storage] Role;
+        25 make_directory   Once<MakeDirectory>      => DirectoryInfo     [Client, Metadata] Write;
+        26 remove_directory Once<RemoveDirectory>    => ()                [Client, Metadata] Write;
+        27 make_link        Once<MakeLink>           => ListEntry         [Client, Metadata] Write;
+        28 list_extents     ListExtents              => ExtentList        [Client, Metadata] Read;
+        29 list_deleted     ListDeleted              => DeletedPage       [Client, Metadata] List;
+        30 delete_files     Once<DeleteFiles>        => Vec<bool>         [Client, Metadata] Write;
+        31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata] Write;
+        32 reserve_inodes   Once<ReserveInodes>      => Range<InodeId>    [Client, Metadata] User;
+        33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata]  Admin;
+        34 count_copies     CountCopies              => CountedCopies     [Client, Metadata] Observer;
+        35 open_entry       OpenEntry                => OpenedEntry       [Client, Metadata] Lookup;
+        36 set_replication  Once<SetReplication>     => Replication       [Client, Metadata] Manage;
+        37 show_replication ShowReplication          => Replication       [Client, Metadata] Lookup;
+        38 list_events      ListEvents               => Vec<(u64, Event)> [Client, Metadata] Observer;
+        39 find_receipts    FindReceipts             => FoundReceipts     [Client, Metadata] Observer;
+        40 explain_chunks   ExplainChunks            => ExplainedChunks   [Client, Metadata] Observer;
+        41 find_entry       FindEntry                => FoundEntry        [Client, Metadata] Lookup;
+        42 set_attributes   Once<SetAttributes>      => ListEntry         [Client, Metadata] Write;
+        43 discard_unknown  DiscardUnknown           => ()                [Admin, Metadata]  Admin;
+        44 purge            Once<Purge>              => Purged            [Client, Metadata] Manage;
+        45 exchange_names   Once<ExchangeNames>      => [ListEntry; 2]    [Client, Metadata] Write;
+        46 open_session     Once<OpenSession>        => SessionId         [Client, Metadata] User;
+        47 renew_session    RenewSession             => Duration          [Client, Metadata] User;
+        48 end_session      EndSession               => ()                [Client, Metadata] User;
+        49 set_claim        SetClaim                 => ClaimOutcome      [Client, Metadata] Read;
+        50 find_conflict    FindConflict             => Option<Lock>      [Client, Metadata] Read;
+        51 find_unlinked    FindUnlinked             => Vec<InodeId>      [Client, Metadata] Lookup;
+        52 list_sessions    ListSessions             => Vec<SessionInfo>  [Client, Metadata] User;
+        53 list_claims      ListClaims               => Vec<ClaimInfo>    [Client, Metadata] User;
+        54 list_degraded    ListDegradedFiles        => DegradedFiles     [Client, Metadata] Observer;
+        55 add_user         Once<AddUser>            => ()                [Admin, Metadata]  Admin;
+        56 remove_user      Once<RemoveUser>         => ()                [Admin, Metadata]  Admin;
+        57 set_membership   Once<SetMembership>      => Vec<String>       [Admin, Metadata]  Admin;
+        58 change_grant     Once<ChangeGrant>        => ChangedGrant      [Client, Metadata] Manage;
+        59 who_am_i         WhoAmI                   => CallerInfo        [Client, Metadata] User;
+        60 show_user        ShowUser                 => UserInfo          [Admin, Metadata]  Admin;
+        61 list_users       ListUsers                => Vec<UserInfo>     [Admin, Metadata]  Admin;
+        62 list_grants      ListGrants               => Vec<Grant>        [Client, Metadata] User;
+        63 show_grants      ShowGrants               => Vec<Grant>        [Client, Metadata] Lookup;
+        64 revoke_key       Once<RevokeKey>          => bool              [Admin]            Admin;
+        65 list_revocations ListRevocations          => Vec<Revoked>      [Admin, Metadata]  Admin;
+        66 set_quota        Once<SetQuota>           => Quota             [Client, Metadata] Manage;
+        67 show_usage       ShowUsage                => TargetUsage       [Client, Metadata] List;
+        68 list_usage       ListUsage                => UsagePage         [Client, Metadata] List;
+        69 list_quotas      ListQuotas               => QuotaPage         [Client, Metadata] User;
+        70 show_space       ShowSpace                => Space             [Client, Metadata] User;
+        71 abort_upload     AbortUpload              => bool              [Client, Metadata] Write;
+        72 check_usage      CheckUsage               => CheckedUsage      [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
     pub MEMBERSHIP: Membership {
-        1  register        Register       => Registered        [Storage];
-        2  heartbeat       Heartbeat      => HeartbeatReply    [Storage];
-        3  check_inventory CheckInventory => CheckedInventory  [Storage];
-        4  drop_copies     DropCopies     => DroppedCopies     [Storage];
+        1  register           Register          => Registered        [Storage] Role;
+        2  heartbeat          Heartbeat         => HeartbeatReply    [Storage] Role;
+        3  check_inventory    CheckInventory    => CheckedInventory  [Storage] Role;
+        4  drop_copies        DropCopies        => DroppedCopies     [Storage] Role;
+        5  fetch_revocations  FetchRevocations  => SignedRevocations [Storage] Role;
+        6  return_revocations ReturnRevocations => ()                [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
     pub CHUNKS: Chunks {
-        1  write_chunk     WriteChunk     => WriteReply        [Client];
-        2  read_chunk      ReadChunk      => ReadAnswer        [Client];
-        3  held_chunks     HeldChunks     => HeldChunkList     [Client];
-        4  check_copies    CheckCopies    => CheckedCopies     [Client];
+        1  write_chunk     WriteChunk     => WriteReply        [Client] Token;
+        2  read_chunk      ReadChunk      => ReadAnswer        [Client] Token;
+        3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
+        4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
     }
 
     /// Requests to store copies of chunks. Storage nodes serve them for other storage nodes.
     pub REPLICAS: Replicas {
-        1  write_replica   WriteReplica   => ReplicaWritten    [Storage];
+        1  write_replica   WriteReplica   => ReplicaWritten    [Storage] Token;
     }
 
     /// Requests for information about a node. Every node serves them.
     pub NODE: Node {
-        1  describe_node   DescribeNode   => NodeDescription   [Metadata, Storage, Client];
+        1  describe_node   DescribeNode   => NodeDescription   [Metadata, Storage, Client] Role;
     }
 }
 
@@ -136,6 +156,35 @@ pub struct RequestRow {
     pub name: &'static str,
     /// The roles (client, metadata node, storage node) that can send the request.
     pub roles: &'static [Role],
+    /// What a client needs besides its role.
+    pub requirement: Requirement,
+}
+
+/// What a client needs for a request. Administrators and metadata nodes meet every requirement except a token.
+///
+/// [`Access`](crate::meta::Access) decides where a right is needed, and whether a request needs a second one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requirement {
+    /// Nothing but a role of the row.
+    Role,
+    /// A [token](crate::token) of the metadata leader.
+    Token,
+    /// Any user can send it, and it concerns no other user.
+    User,
+    /// Any right on the file or directory.
+    Lookup,
+    /// The right `list`.
+    List,
+    /// The right `read`.
+    Read,
+    /// The right `write`.
+    Write,
+    /// The right `manage`.
+    Manage,
+    /// Membership of the group `observers`.
+    Observer,
+    /// The role `admin`.
+    Admin,
 }
 
 impl RequestTable {
@@ -144,6 +193,12 @@ impl RequestTable {
     #[must_use]
     pub fn name(&self, method: u8) -> &'static str {
         self.rows.iter().find(|row| row.method == method).map_or("other", |row| row.name)
+    }
+
+    /// Returns what a client needs for the request with this number, or `None` if the number is unknown.
+    #[must_use]
+    pub fn requirement(&self, method: u8) -> Option<Requirement> {
+        self.rows.iter().find(|row| row.method == method).map(|row| row.requirement)
     }
 
     /// Returns true if a client or node of this role can send the request with this number.
@@ -161,11 +216,11 @@ impl RequestTable {
 /// Declares the requests of services. Creates a [`RequestTable`] for each service, and implements [`Request`] for each
 /// type.
 ///
-/// The code does not compile if two requests of a service have the same number.
+/// The code does not compile if two requests of a service have the same number, or if a row has no requirement.
 #[macro_export]
 macro_rules! requests {
     ($($(#[$doc:meta])* $visibility:vis $table:ident: $service:ident {
-        $($method:literal $name:ident $request:ty => $reply:ty [$($role:ident),+];)+
+        $($method:literal $name:ident $request:ty => $reply:ty [$($role:ident),+] $requirement:ident;)+
     })+) => {$(
         $(#[$doc])*
         $visibility const $table: &$crate::wire::RequestTable = &$crate::wire::RequestTable {
@@ -174,6 +229,7 @@ macro_rules! requests {
                 method: $method,
                 name: stringify!($name),
                 roles: &[$($crate::id::Role::$role),+],
+                requirement: $crate::wire::Requirement::$requirement,
             }),+],
         };
 

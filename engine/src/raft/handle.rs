@@ -158,6 +158,12 @@ impl RaftHandle {
         self.local.network.machine.history()
     }
 
+    /// Returns the length of the revocation list in the log entries that this node has applied.
+    #[must_use]
+    pub fn revocations(&self) -> u64 {
+        self.local.network.machine.revocations()
+    }
+
     /// Returns the id with which this node marks its log entries if it leads in the current term.
     #[must_use]
     pub fn leadership_id(&self) -> LeadershipId {

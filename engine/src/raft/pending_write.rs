@@ -6,6 +6,7 @@
 use super::local_member::refusal;
 use super::state_machine::StateMachine;
 use super::types::{Applied, TypeConfig};
+use crate::audit::AuditedChange;
 use dfs_core::checksum::Digest;
 use dfs_core::limit::METADATA_REQUESTS_MAX;
 use dfs_core::meta::Entry;
@@ -66,13 +67,16 @@ impl PendingWrites {
 /// Appends entries to the log together, and ends their writes with the results.
 pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<(Entry, WriteEnd)>) {
     let (entries, ends): (Vec<Entry>, Vec<WriteEnd>) = writes.into_iter().unzip();
+    // They are recorded here, because a caller can stop waiting for the result.
+    let audited: Vec<_> = entries.iter().map(AuditedChange::of).collect();
     let Ok(mut results) = raft.client_write_many(entries).await else { return };
-    for end in ends {
+    for (end, audited) in ends.into_iter().zip(audited) {
         let Some(Ok(written)) = results.next().await else { return };
         if written.is_ok() {
             end.writes.0.lock().committed_at = Some(Instant::now());
         }
         let result = written.map_or_else(|error| Err(refusal(&RaftError::APIError(error))), |written| written.response);
+        audited.filter(|_| result.is_ok()).into_iter().for_each(AuditedChange::record);
         end.result.send_replace(Some(result));
     }
 }

@@ -78,6 +78,8 @@ pub(super) struct StateSummary {
     pub cluster: Option<ClusterIdentity>,
     /// The cluster-wide settings, or `None` if the cluster is not initialised.
     pub settings: Option<ClusterSettings>,
+    /// The length of the revocation list.
+    pub revocations: u64,
     /// The registered storage nodes.
     pub storage_nodes: Arc<StorageNodes>,
 }
@@ -149,6 +151,11 @@ impl StateMachine {
     /// Returns the registered storage nodes.
     pub(super) fn storage_nodes(&self) -> Arc<StorageNodes> {
         self.0.summary.borrow().storage_nodes.clone()
+    }
+
+    /// Returns the length of the revocation list.
+    pub(super) fn revocations(&self) -> u64 {
+        self.0.summary.borrow().revocations
     }
 
     /// Returns how far the history of the metadata has come.
@@ -339,6 +346,7 @@ fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> 
     Ok(StateSummary {
         time: counters.time,
         history: counters.history,
+        revocations: counters.revocations,
         cluster,
         settings,
         storage_nodes,

@@ -168,14 +168,14 @@ impl Introduction {
 dfs_core::requests! {
     /// The requests of the Raft protocol, which metadata nodes send to each other.
     pub RAFT: Raft {
-        1  ask_vote             AskVote             => VoteAnswer      [Metadata];
-        2  ask_pre_vote         AskPreVote          => VoteAnswer      [Metadata];
-        3  append               Append              => AppendAnswer    [Metadata];
-        4  stream_appends       StreamAppends       => AppendAnswer    [Metadata];
-        5  install_snapshot     InstallSnapshot     => SnapshotAnswer  [Metadata];
-        6  transfer_leadership  TransferLeadership  => ()              [Metadata];
-        7  introduce            Introduce           => Introduction    [Metadata];
-        8  show_term            ShowTerm            => u64             [Metadata];
+        1  ask_vote             AskVote             => VoteAnswer      [Metadata] Role;
+        2  ask_pre_vote         AskPreVote          => VoteAnswer      [Metadata] Role;
+        3  append               Append              => AppendAnswer    [Metadata] Role;
+        4  stream_appends       StreamAppends       => AppendAnswer    [Metadata] Role;
+        5  install_snapshot     InstallSnapshot     => SnapshotAnswer  [Metadata] Role;
+        6  transfer_leadership  TransferLeadership  => ()              [Metadata] Role;
+        7  introduce            Introduce           => Introduction    [Metadata] Role;
+        8  show_term            ShowTerm            => u64             [Metadata] Role;
     }
 }
 

@@ -118,7 +118,9 @@ fn entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
 fn space(reply: ReplyStatfs, space: SpaceUse) {
     let blocks = |bytes: u64| bytes / u64::from(BLOCK_BYTES);
     let (total, free) = (blocks(space.total_bytes), blocks(space.free_bytes));
-    reply.statfs(total, free, free, space.files + free, free, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
+    let free_files = space.free_files.unwrap_or(free);
+    let files = space.files.saturating_add(free_files);
+    reply.statfs(total, free, free, files, free_files, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
 }
 
 fn extended(reply: ReplyXattr, XattrValue { bytes, room }: XattrValue) {

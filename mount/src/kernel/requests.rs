@@ -342,8 +342,8 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
-        self.serve(request, reply, async move |files| files.space().await);
+    fn statfs(&self, request: &Request, number: INodeNo, reply: ReplyStatfs) {
+        self.serve(request, reply, async move |files| files.space(inode(number)).await);
     }
 
     fn setxattr(

@@ -6,7 +6,7 @@ use crate::inode::{Inode, WriteLock};
 use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
 use crate::state::Validity;
-use dfs_client::{FileTarget, SessionId};
+use dfs_client::{FileTarget, Right, SessionId};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileType};
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -71,6 +71,7 @@ impl Volume {
     ) -> Result<(), Errno> {
         if size.is_some() && file.is_none() {
             self.confirm(inode).await?;
+            self.require(inode, Right::Write.into()).await?;
         }
         let mut lock = inode.lock().await;
         file.map_or(Ok(()), OpenFile::check)?;

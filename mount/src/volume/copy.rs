@@ -98,11 +98,11 @@ impl FileChange for RangeCopy<'_> {
 
     fn error(error: ClientError) -> Errno {
         match error {
-            // The source was displaced long ago, or has too many extents or chunks for one commit.
+            // The source was displaced long ago, or has too many extents or chunks for one commit, or has other grants.
             ClientError::NotFound { .. }
-            | ClientError::Refused(Refusal::NotFound | Refusal::TooLarge | Refusal::TooManyExtents { .. }) => {
-                CANNOT_SHARE
-            }
+            | ClientError::Refused(
+                Refusal::NotFound | Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
+            ) => CANNOT_SHARE,
             error => stale_errno(error),
         }
     }

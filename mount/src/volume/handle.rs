@@ -7,7 +7,7 @@ use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
 use crate::state::{InodeState, NewFile, StoredEntry, Validity};
-use dfs_client::InodeId;
+use dfs_client::{InodeId, Right, Rights};
 use dfs_core::wire::metadata::FileAttributes;
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
@@ -97,6 +97,15 @@ impl OpenFile {
     }
 }
 
+/// Returns the rights that open(2) needs with these flags.
+fn needed_rights(flags: i32) -> Rights {
+    match flags & O_ACCMODE {
+        O_WRONLY => Right::Write.into(),
+        O_RDONLY if flags & O_TRUNC == 0 => Right::Read.into(),
+        _ => Right::Read | Right::Write,
+    }
+}
+
 impl Drop for OpenFile {
     fn drop(&mut self) {
         let mut state = self.inode.state.lock();
@@ -117,12 +126,14 @@ impl Volume {
         attributes: FileAttributes,
         flags: i32,
     ) -> Result<OpenFile, Errno> {
+        self.require(parent, Right::Write.into()).await?;
         let name = EntryName::new(parent.id, name);
         let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
         let new = NewFile { path: Some(name.path()?), is_exclusive, is_readable, is_reserved: true };
         let (id, now) = (self.reserve_id().await?, Instant::now());
         let mut state = InodeState::new(id, StoredEntry::NewFile(new), attributes, now);
         state.parent = parent.id;
+        state.rights = parent.state.lock().rights;
         if flags & O_TRUNC != 0 {
             state.handle_truncate(0, attributes.modified);
         }
@@ -139,6 +150,7 @@ impl Volume {
         attributes: FileAttributes,
         flags: i32,
     ) -> Result<OpenFile, Errno> {
+        self.require(parent, Right::Write.into()).await?;
         let new = NewFile { path: None, is_exclusive: false, is_readable: false, is_reserved: true };
         let mut state =
             InodeState::new(self.reserve_id().await?, StoredEntry::NewFile(new), attributes, Instant::now());
@@ -162,6 +174,7 @@ impl Volume {
     /// Opens a file with everything that any client has stored in it until now.
     pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32) -> Result<OpenFile, Errno> {
         self.confirm(inode).await?;
+        self.require(inode, needed_rights(flags)).await?;
         let file = OpenFile::new(inode, flags);
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {

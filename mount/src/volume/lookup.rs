@@ -6,10 +6,10 @@ use crate::inode::Inode;
 use crate::interface::InodeNumber;
 use crate::limit::{CACHE_TIME, LISTED_AHEAD_ENTRIES};
 use crate::names::EntryName;
-use crate::state::Validity;
+use crate::state::{InodeState, Validity};
 use crate::walk::{FoundName, Walk};
-use dfs_client::{FileTarget, NameBytes};
-use dfs_core::wire::metadata::{ListEntry, ListLevel, OpenedEntry};
+use dfs_client::{ErrorKind, FileTarget, NameBytes, Rights};
+use dfs_core::wire::metadata::{FoundEntry, ListEntry, ListLevel, OpenedEntry};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ impl Volume {
         let guessed = self.walks.lock().take_guess(thread, id);
         if let Some(name) = guessed {
             let asked = Instant::now();
-            let entry = self.find(&name).await?;
-            return self.enter(&name, entry.as_ref(), asked).filter(|inode| inode.id == id).ok_or(Errno::STALE);
+            let found = self.find(&name).await?;
+            return self.enter_found(&name, &found, asked).filter(|inode| inode.id == id).ok_or(Errno::STALE);
         }
         let cached = self.inodes.lock().get(id);
         if let Some(inode) = cached.or_else(|| self.live.get(id)) {
@@ -52,12 +52,33 @@ impl Volume {
             self.list_ahead(&name, &walk).await?;
         }
         let asked = Instant::now();
-        let entry = self.find(&name).await?;
-        let found = entry.as_ref().map(|entry| self.compare(&name, entry, asked));
-        if self.walks.lock().handle_found(thread, &name, found, Instant::now()) {
+        let found = self.find(&name).await?;
+        let compared = found.entry.as_ref().map(|entry| self.compare(&name, entry, asked));
+        if self.walks.lock().handle_found(thread, &name, compared, Instant::now()) {
             return Err(Errno::STALE);
         }
-        self.enter(&name, entry.as_ref(), asked).ok_or(Errno::NOENT)
+        // Only a directory can have more rights than its parent.
+        if !matches!(found.entry, Some(ListEntry::Directory(_))) {
+            parent.state.lock().rights = found.rights;
+        }
+        self.enter_found(&name, &found, asked).ok_or(Errno::NOENT)
+    }
+
+    /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
+    /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
+    pub(super) async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
+        let is_allowed = |state: &InodeState| state.is_new() || needed.without(state.rights).is_empty();
+        if is_allowed(&inode.state.lock()) {
+            return Ok(());
+        } else if self.refresh(inode).await? == Validity::Gone {
+            return Err(Errno::STALE);
+        }
+        if is_allowed(&inode.state.lock()) { Ok(()) } else { Err(Errno::ACCESS) }
+    }
+
+    /// Like [`Volume::enter`], with the rights that the reply has.
+    fn enter_found(&self, name: &EntryName, found: &FoundEntry, asked: Instant) -> Option<Arc<Inode>> {
+        self.enter(name, found.entry.as_ref(), asked).inspect(|inode| inode.state.lock().rights = found.rights)
     }
 
     fn new_file(&self, name: &EntryName) -> Option<Arc<Inode>> {
@@ -78,7 +99,11 @@ impl Volume {
         let (after, asked) = (Some(NameBytes::from(&name.path()?.name)), Instant::now());
         let request =
             ListLevel { start: name.directory, prefix: NameBytes::default(), after, limit: LISTED_AHEAD_ENTRIES };
-        let page = self.client.tree().list_level_page(&request).await.map_err(errno)?;
+        let page = match self.client.tree().list_level_page(&request).await {
+            // A lookup needs no right to list.
+            Err(error) if error.kind() == ErrorKind::Denied => return Ok(()),
+            page => page.map_err(errno)?,
+        };
         for entry in page.entries.iter().filter(|entry| matches!(entry, ListEntry::File(_))) {
             let listed = EntryName::listed(name.directory, entry);
             if let Some(inode) = self.enter(&listed, Some(entry), asked) {
@@ -90,13 +115,13 @@ impl Volume {
     }
 
     /// Asks the cluster what has a name. The reply also locates a small file, which saves its first read a request.
-    async fn find(&self, name: &EntryName) -> Result<Option<ListEntry>, Errno> {
-        let OpenedEntry { entry, locations } =
+    async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
+        let OpenedEntry { entry, rights, locations } =
             self.client.tree().open(FileTarget::Path(name.path()?)).await.map_err(errno)?;
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }
-        Ok(entry)
+        Ok(FoundEntry { entry, rights })
     }
 
     /// Compares what a request from the time `asked` has found under a name with the known names.
@@ -125,6 +150,9 @@ impl Volume {
         let entry = entry.filter(|entry| !self.is_obsolete(name, entry, asked))?;
         let inode = self.live.get_or_create(entry, asked);
         inode.state.lock().handle_found(Some(entry), asked);
+        // A listing does not say which rights its entries have. They have at least those of their directory.
+        let inherited = self.live.get(name.directory).map(|directory| directory.state.lock().rights);
+        inode.state.lock().rights = inherited.unwrap_or_default();
         let mut names = self.live.names.lock();
         if !matches!(entry, ListEntry::File(file) if file.links > 1) {
             names.remove_old(inode.id, asked);
@@ -149,7 +177,9 @@ impl Volume {
     /// Asks the cluster for the state of an inode.
     pub(super) async fn refresh(&self, inode: &Inode) -> Result<Validity, Errno> {
         let (id, asked) = (inode.state.lock().id, Instant::now());
-        let entry = self.client.tree().find(FileTarget::Inode(id)).await.map_err(errno)?;
-        Ok(inode.state.lock().handle_found(entry.as_ref(), asked))
+        let found = self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno)?;
+        let mut state = inode.state.lock();
+        state.rights = found.rights;
+        Ok(state.handle_found(found.entry.as_ref(), asked))
     }
 }

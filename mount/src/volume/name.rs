@@ -23,6 +23,8 @@ impl Volume {
         let name = EntryName::new(parent.id, name);
         let made = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
         let inode = self.live.get_or_create(&ListEntry::Directory(made), Instant::now());
+        let rights = parent.state.lock().rights;
+        inode.state.lock().rights = rights;
         self.record_name(name, Some(&inode), None);
         Ok(inode)
     }

@@ -5,11 +5,9 @@ use crate::error::{StoreError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
 use crate::limit::{METADATA_FULL_TIME, SPACE_CHECK_INTERVAL};
-use dfs_client::{ClientError, FileTarget};
-use dfs_core::location::Domains;
-use dfs_core::quorum::WriteQuorum;
+use dfs_client::ClientError;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Health, UploadTarget};
+use dfs_core::wire::metadata::{Space, UploadTarget};
 use rustix::io::Errno;
 use tokio::time::{Instant, sleep};
 
@@ -22,12 +20,12 @@ pub struct KnownSpace {
 }
 
 impl Volume {
-    /// Returns the size of the cluster.
-    pub async fn space(&self) -> Result<SpaceUse, Errno> {
-        let cluster = self.client.admin().status().await.map_err(errno)?;
-        let (total_bytes, free_bytes) = (cluster.usable.total_bytes, cluster.usable.free_bytes);
-        self.known_space.lock().are_nodes_full |= free_bytes == 0;
-        Ok(SpaceUse { total_bytes, free_bytes, files: cluster.files })
+    /// Returns the size of the nearest quota above an inode, or else of the cluster.
+    pub async fn space(&self, inode: &Inode) -> Result<SpaceUse, Errno> {
+        let Space { total_bytes, free_bytes, files, free_files, are_nodes_full } =
+            self.request_space(inode).await.map_err(errno)?;
+        self.known_space.lock().are_nodes_full |= are_nodes_full || free_bytes == 0;
+        Ok(SpaceUse { total_bytes, free_bytes, files, free_files })
     }
 
     /// Returns true if the mount has seen the cluster full, and it still has no room for a file. Usually needs no request.
@@ -66,34 +64,27 @@ impl Volume {
         self.known_space.lock().metadata_full_until = is_metadata_full.then(|| Instant::now() + METADATA_FULL_TIME);
         let lacks_nodes = matches!(
             uploaded,
-            Err(ClientError::TooFewNodes { .. } | ClientError::TooFewDomains(_) | ClientError::ChunkUnwritable { .. })
+            Err(ClientError::TooFewNodes { .. }
+                | ClientError::TooFewDomains(_)
+                | ClientError::Refused(Refusal::DisksFull { .. })
+                | ClientError::ChunkUnwritable { .. })
         );
         if lacks_nodes && self.is_full(inode).await { Err(FULL) } else { Ok(uploaded?) }
     }
 
     /// Asks whether the storage nodes are full, and remembers the result. Without a reply, they count as not full.
     async fn is_full(&self, inode: &Inode) -> bool {
-        let is_full = Box::pin(self.are_nodes_full(inode)).await.unwrap_or(false);
+        let is_full = Box::pin(self.request_space(inode)).await.is_ok_and(|space| space.are_nodes_full);
         self.known_space.lock().are_nodes_full = is_full;
         is_full
     }
 
-    /// Returns true if storage nodes are full, and too few others are left for a write to a file.
-    async fn are_nodes_full(&self, inode: &Inode) -> Result<bool, ClientError> {
-        let mut nodes = self.client.admin().nodes().await?.storage;
-        let registered = Domains::count(&nodes.iter().map(|node| node.location.domains()).collect::<Vec<_>>());
-        nodes.retain(|node| node.mode.stays() && node.health != Health::Dead);
-        let with_room = nodes.iter().filter(|node| !node.load.is_some_and(|load| load.refuses_chunks));
-        let with_room: Vec<Domains> = with_room.map(|node| node.location.domains()).collect();
-        if with_room.len() == nodes.len() {
-            return Ok(false);
-        }
-        let settings = self.client.admin().settings().await?;
+    async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
+        // The cluster does not know a new file yet.
         let target = match inode.state.lock().upload_target() {
             UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
             UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
         };
-        let copies = self.client.tree().replication(FileTarget::Inode(target)).await?.copies;
-        Ok(!WriteQuorum::new(copies, registered, &settings).is_met(&with_room))
+        self.client.tree().space(target).await
     }
 }

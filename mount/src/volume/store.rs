@@ -53,7 +53,11 @@ impl Volume {
             let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await else {
                 return Ok(lock);
             };
+            let written = progress.written.clone();
             volume.handle_failed_store(&inode, &mut lock, error, progress);
+            if let (StoreError::Final(_), Some(written)) = (error, written) {
+                volume.client.abort(written).await;
+            }
             Err(error.into())
         });
         task.await.map_err(errno)?

@@ -110,7 +110,8 @@ impl MetricValue {
             (MetricValue::Number(number), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(number, None)
             }
-            (MetricValue::Number(number), _) => encoder.encode_gauge(number),
+            // The encoder refuses larger gauges, and users choose some of the numbers.
+            (MetricValue::Number(number), _) => encoder.encode_gauge(&i64::try_from(*number).unwrap_or(i64::MAX)),
             (MetricValue::Time(time), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(&time.as_secs_f64(), None)
             }

@@ -41,6 +41,7 @@ mod commits;
 mod extents;
 mod forwarded;
 mod restarts;
+mod revocation;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -86,6 +87,7 @@ impl TestCluster {
             metrics_listen: MetricsListen::Off,
             log_level: LogFilter::default(),
             log_format: LogFormat::default(),
+            audit_log: None,
         }
     }
 

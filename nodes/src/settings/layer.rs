@@ -94,6 +94,11 @@ impl Layers {
             _ => path,
         })
     }
+
+    /// Like [`Layers::required_path`], for a setting that need not be given.
+    pub fn optional_path(&self, key: &'static str) -> Result<Option<PathBuf>, SettingsError> {
+        self.0.contains_key(key).then(|| self.required_path(key)).transpose()
+    }
 }
 
 fn parse(file: &SettingsFile<'_>) -> Result<toml::Table, SettingsError> {

@@ -5,10 +5,10 @@
 
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use dfs_core::meta::inspect::{
-    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Counters, EntryTarget, ExtentRecord, FileClaims,
+    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget, ExtentRecord, FileClaims,
     FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord, InodeReservation, OldVersion, QueueBounds,
-    ReceiptRecord, RequestRecord, Retention, SessionRecord, StateRecord, TrashKey, TrashRecord, UploadRecord,
-    VersionId, VersionLayout, VersionRecord, record,
+    ReceiptRecord, RequestRecord, Retention, SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage,
+    UploadRecord, VersionId, VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
 use dfs_core::name::NameBytes;
@@ -85,6 +85,14 @@ pub struct StateTables {
     pub claims: BTreeMap<InodeId, FileClaims>,
     /// The files that each session locks or holds.
     pub claimed_by: BTreeSet<(SessionId, InodeId)>,
+    /// The sums over the tree of each directory.
+    pub usage: BTreeMap<InodeId, TreeUsage>,
+    /// The directories in each directory.
+    pub subdirectories: BTreeSet<(InodeId, InodeId)>,
+    /// The uploads, held files and trash of each marked directory.
+    pub charges: BTreeMap<InodeId, Charges>,
+    /// The bytes that the uploads of each user have placed and not reported.
+    pub unreported: BTreeMap<NameBytes, u64>,
     /// The bounds of each queue, by the number of its table.
     pub queues: BTreeMap<u32, QueueBounds>,
 }
@@ -269,6 +277,12 @@ impl StateTables {
             Some(StateRecord::Session(id, session)) => set_row(&mut self.sessions, id, session, exists),
             Some(StateRecord::Claims(inode, claims)) => set_row(&mut self.claims, inode, claims, exists),
             Some(StateRecord::ClaimedBy(claim, ())) => set_key(&mut self.claimed_by, claim, exists),
+            Some(StateRecord::Usage(directory, usage)) => set_row(&mut self.usage, directory, usage, exists),
+            Some(StateRecord::Subdirectory(key, ())) => set_key(&mut self.subdirectories, key, exists),
+            Some(StateRecord::Charge(directory, record)) => {
+                set_row(&mut self.charges, directory, record.charges, exists)
+            }
+            Some(StateRecord::Unreported(user, bytes)) => set_row(&mut self.unreported, user, bytes, exists),
             Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
             _ => {}
         }

@@ -122,7 +122,7 @@ async fn full_disks(stage: &Stage<'_>) {
     stage.inject(FullDisk, AllStorage).await;
     stage.wait(seconds(5)).await;
     let upload = stage.within(seconds(10)).upload("a", kib(300));
-    upload.refused("a durable write needs 2 storage nodes, and 0 can take work now").await;
+    upload.refused("the disks are full").await;
     stage.read_back("before").await;
     stage.upload("empty", 0).await;
     stage.delete("before").await;

@@ -29,7 +29,7 @@ async fn interrupted_upload(stage: &Stage<'_>) {
     stage.read_back("a").await;
     stage.abandon_upload("b", BYTES, milliseconds(400)).ended().await;
     stage.wait(seconds(30)).await;
-    stage.by_user(2).upload_again("b", AGAIN_MAX).await;
+    stage.upload_again("b", AGAIN_MAX).await;
     stage.read_back("b").await;
 }
 

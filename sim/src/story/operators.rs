@@ -42,6 +42,7 @@ async fn drained(stage: &Stage<'_>) {
         .await;
     stage.expect_at_risk(&[]).await;
     stage.read_back("a").await;
+    stage.set_mode(node, Active).await;
 }
 
 async fn dead_node_removed(stage: &Stage<'_>) {
@@ -57,6 +58,11 @@ async fn dead_node_removed(stage: &Stage<'_>) {
     stage.excuse(node).await;
     stage.expect_end(node, "was removed").await;
     stage.inject(EmptyDisk, node).await;
+    stage.recover(node).await;
+    stage.excuse(node).await;
+    stage.expect_end(node, "was removed").await;
+    stage.inject(EmptyDisk, node).await;
+    stage.set_mode(node, Active).await;
 }
 
 async fn removal_undone(stage: &Stage<'_>) {

@@ -53,6 +53,7 @@ async fn idle_upload_drained(stage: &Stage<'_>) {
     }
     stage.finish_upload(upload).await;
     stage.expect_copies("a", 3).await;
+    set_modes(stage, &FIRST_THREE, Active).await;
 }
 
 async fn commit_gets_copies(stage: &Stage<'_>) {
@@ -69,6 +70,7 @@ async fn commit_gets_copies(stage: &Stage<'_>) {
     stage.expect_events(&["storage-2 has started with another data directory"]).await;
     stage.finish_upload(without_rest).await;
     stage.finish_upload(with_rest).await;
+    stage.set_mode(Storage(1), Active).await;
 }
 
 async fn drain_with_many_copies(stage: &Stage<'_>) {
@@ -95,6 +97,7 @@ async fn drain_with_many_copies(stage: &Stage<'_>) {
     stage.wait(seconds(45)).await;
     stage.expect_status("no copy is missing", |status| status.repair.chunks_below == 0).await;
     stage.finish_upload(upload).await;
+    stage.set_mode(node, Active).await;
 }
 
 async fn maintenance_refused(stage: &Stage<'_>) {

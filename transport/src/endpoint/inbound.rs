@@ -4,7 +4,7 @@ use crate::exchange::Exchange;
 use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
 use bytes::Bytes;
-use dfs_core::id::{ClusterIdentity, Incarnation};
+use dfs_core::id::{ClusterIdentity, Incarnation, KeyId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::{self, Request, Service};
 use std::net::SocketAddr;
@@ -23,6 +23,8 @@ pub trait Dispatch: Send + Sync + 'static {
 pub struct InboundRequest {
     /// The role and name of the sender, from its certificate.
     pub peer: PeerIdentity,
+    /// The key in that certificate.
+    pub key: KeyId,
     /// The UDP address of the sender.
     pub address: SocketAddr,
     /// The cluster that the sender belongs to. Absent if the sender did not know it when it connected.

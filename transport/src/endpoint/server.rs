@@ -12,10 +12,12 @@ use crate::connection::PeerConnection;
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
-use crate::identity::PeerIdentity;
+use crate::identity::{PeerCertificate, PeerIdentity};
 use crate::lock::Mutex;
 use crate::peers::{HELLO_WAIT, UnreachableReason, identify, receive_hello};
 use crate::share::ClientShares;
+use crate::validator::Direction;
+use dfs_core::id::KeyId;
 use dfs_core::limit::MESSAGE_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
@@ -52,6 +54,7 @@ struct Session {
     limits: Arc<ServerLimits>,
     dispatch: Arc<dyn Dispatch>,
     peer: PeerIdentity,
+    key: KeyId,
     address: SocketAddr,
     hello: Hello,
 }
@@ -114,14 +117,15 @@ async fn serve_connection(
     let opened = PeerConnection::new(connection.clone(), scope.clone());
     let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &opened)).await;
     drop(stopwatch);
-    let (peer, hello) = match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
-        Ok(greeted) => greeted,
-        Err(reason) => {
-            shared.rejections.add(Rejection::Hello);
-            log_end(address, None, &reason);
-            return reason.close(&connection);
-        }
-    };
+    let (PeerCertificate { peer, key, .. }, hello) =
+        match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
+            Ok(greeted) => greeted,
+            Err(reason) => {
+                shared.rejections.add(Rejection::Hello);
+                log_end(address, None, &reason);
+                return reason.close(&connection);
+            }
+        };
     let client = peer.role.is_client().then(|| limits.clients.clone().try_acquire_owned()).transpose();
     let share = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
     let (Ok(_client), Ok(_share)) = (client, share) else {
@@ -135,7 +139,7 @@ async fn serve_connection(
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();
-    let session = Arc::new(Session { shared, limits, dispatch, peer, address, hello });
+    let session = Arc::new(Session { shared, limits, dispatch, peer, key, address, hello });
     let end = loop {
         match connection.accept_bi().await {
             Ok(streams) => {
@@ -150,17 +154,17 @@ async fn serve_connection(
 }
 
 /// Checks the peer's certificate and hello (the first message), and replies with the local hello.
-async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerIdentity, Hello), UnreachableReason> {
+async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerCertificate, Hello), UnreachableReason> {
     let connection = opened.quic();
-    let peer = identify(shared, connection)?;
+    let certificate = identify(shared, opened, Direction::Incoming)?;
     let lost = || UnreachableReason::of_lost(connection);
     let streams = connection.accept_bi().await.map_err(|_| lost())?;
     let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
     let theirs = receive_hello(&mut exchange, connection).await?;
     let ours = shared.hello(theirs.class);
-    shared.check_hello(&theirs, &ours, &peer).map_err(UnreachableReason::Hello)?;
+    shared.check_hello(&theirs, &ours, &certificate.peer).map_err(UnreachableReason::Hello)?;
     exchange.reply(&ours).await.map_err(|_| lost())?;
-    Ok((peer, theirs))
+    Ok((certificate, theirs))
 }
 
 /// Logs the end of a connection, as a warning if an operator has to change something.
@@ -187,6 +191,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
             exchange.set_deadline(deadline);
             return session.dispatch.dispatch(InboundRequest {
                 peer: session.peer.clone(),
+                key: session.key,
                 address: session.address,
                 cluster: session.hello.cluster,
                 incarnation: session.hello.incarnation,

@@ -8,8 +8,9 @@ use crate::endpoint::Shared;
 use crate::exchange::{CallError, Exchange};
 use crate::frame::{FrameKind, HELLO_BYTES_MAX};
 use crate::hello::Hello;
-use crate::identity::PeerIdentity;
+use crate::identity::PeerCertificate;
 use crate::tls::SERVER_NAME;
+use crate::validator::Direction;
 use dfs_core::limit::HELLO_MS;
 use dfs_core::refusal::Refusal;
 use quinn::Connection;
@@ -74,7 +75,7 @@ async fn introduce(
     class: ConnectionClass,
 ) -> Result<(), UnreachableReason> {
     let connection = opened.quic();
-    let peer = identify(shared, connection)?;
+    let peer = identify(shared, opened, Direction::Outgoing)?.peer;
     if peer.role != to.role || (to.node.is_some() && peer.node() != to.node) {
         let found = PeerKind { role: peer.role, node: peer.node() };
         return Err(UnreachableReason::WrongPeer { expected: to.kind(), found });
@@ -99,14 +100,24 @@ async fn introduce(
     exchange.finish().await.map_err(lost)
 }
 
-/// Returns the identity in the peer's certificate. Fails if the certificate belongs to another trust domain.
-pub(crate) fn identify(shared: &Shared, connection: &Connection) -> Result<PeerIdentity, UnreachableReason> {
-    let chain = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let certificate = chain.as_ref().and_then(|chain| chain.first()).ok_or(CertificateFault::Missing);
-    let peer = certificate.and_then(|found| PeerIdentity::of_certificate(found).ok_or(CertificateFault::Unnamed));
-    let ours = shared.identity.peer().domain;
-    peer.and_then(|peer| if peer.domain == ours { Ok(peer) } else { Err(CertificateFault::OtherDomain) })
-        .map_err(UnreachableReason::PeerCertificate)
+/// Returns the peer's certificate, unless it is revoked or belongs to another trust domain. The connection is closed when
+/// the certificate is no longer valid.
+pub(crate) fn identify(
+    shared: &Shared,
+    connection: &PeerConnection,
+    direction: Direction,
+) -> Result<PeerCertificate, UnreachableReason> {
+    let check = || {
+        let chain =
+            connection.quic().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let chain = chain.filter(|chain| !chain.is_empty()).ok_or(CertificateFault::Missing)?;
+        let certificate = PeerCertificate::of_chain(&chain).ok_or(CertificateFault::Unnamed)?;
+        if certificate.peer.domain != shared.identity.peer().domain {
+            return Err(CertificateFault::OtherDomain);
+        }
+        shared.validator.watch(connection, certificate.clone(), direction).map(|()| certificate)
+    };
+    check().map_err(UnreachableReason::PeerCertificate)
 }
 
 /// Receives the peer's hello, the first message on a connection.

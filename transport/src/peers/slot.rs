@@ -14,7 +14,9 @@ use crate::connection::PeerConnection;
 use crate::endpoint::Shared;
 use crate::lock::Mutex;
 use crate::world::OwnedTask;
+use dfs_core::id::KeyId;
 use dfs_core::limit::{CONNECTION_UNUSED_MS, PEER_BACKOFF, STANDSTILL_ENDS_CONNECTIONS_MS};
+use dfs_core::time::WallTime;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,12 +28,24 @@ const UNUSED_MAX: Duration = Duration::from_millis(CONNECTION_UNUSED_MS);
 
 type ConnectOutcome = Result<PeerConnection, UnreachableReason>;
 
+/// Tells a renewed certificate from the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct LocalCertificate(KeyId, WallTime);
+
+impl LocalCertificate {
+    fn of(shared: &Shared) -> LocalCertificate {
+        LocalCertificate(shared.identity.key_id(), shared.identity.expires())
+    }
+}
+
 #[derive(Debug)]
 enum SlotState {
     Idle,
     Connecting(watch::Receiver<Option<ConnectOutcome>>),
     Connected {
         connection: PeerConnection,
+        /// The local certificate. After a renewal, new requests need a new connection.
+        certificate: LocalCertificate,
         used: Instant,
         /// How long the process had stood still in all at the last use.
         standstill: Duration,
@@ -93,10 +107,11 @@ impl ConnectionSlot {
         // After a long standstill, the packets that have waited make a connection look alive that the peer has closed.
         let total = shared.world.scope.standstill();
         let is_stale = |earlier: Duration| total >= earlier + Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+        let present = LocalCertificate::of(shared);
         let (state, _) = &mut *self.state.lock();
         match state {
-            SlotState::Connected { connection, used, standstill, .. }
-                if connection.quic().close_reason().is_none() && !is_stale(*standstill) =>
+            SlotState::Connected { connection, certificate, used, standstill, .. }
+                if connection.quic().close_reason().is_none() && !is_stale(*standstill) && *certificate == present =>
             {
                 (*used, *standstill) = (Instant::now(), total);
                 return Ok(Ok(connection.clone()));
@@ -125,7 +140,7 @@ impl ConnectionSlot {
         !matches!(self.state.lock().0, SlotState::Connecting(_))
     }
 
-    fn settle(self: &Arc<Self>, shared: &Shared, outcome: &ConnectOutcome) {
+    fn settle(self: &Arc<Self>, shared: &Shared, certificate: LocalCertificate, outcome: &ConnectOutcome) {
         let standstill = shared.world.scope.standstill();
         let (state, failures) = &mut *self.state.lock();
         match outcome {
@@ -134,6 +149,7 @@ impl ConnectionSlot {
                 let dropping_unused = shared.world.scope.spawn(drop_unused(Arc::downgrade(self))).owned();
                 *state = SlotState::Connected {
                     connection: connection.clone(),
+                    certificate,
                     used: Instant::now(),
                     standstill,
                     dropping_unused,
@@ -167,8 +183,9 @@ impl ConnectionSlot {
 
 /// Connects to the peer of `slot`, and reports the outcome to all waiting callers.
 async fn open(slot: Arc<ConnectionSlot>, shared: Arc<Shared>, sender: watch::Sender<Option<ConnectOutcome>>) {
+    let certificate = LocalCertificate::of(&shared);
     let outcome = connect(&shared, &slot.to, slot.class).await;
-    slot.settle(&shared, &outcome);
+    slot.settle(&shared, certificate, &outcome);
     sender.send_replace(Some(outcome));
 }
 

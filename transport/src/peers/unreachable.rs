@@ -24,6 +24,9 @@ pub enum CertificateFault {
     /// The certificate was revoked.
     #[error("it was revoked")]
     Revoked,
+    /// The certificate is that of a metadata node which was removed from the cluster.
+    #[error("its node was removed from the cluster; `dfs-cli meta add` takes it back")]
+    Removed,
     /// The role in the certificate does not allow this use: a client's certificate cannot be used by a server.
     #[error("its role does not allow this use; a client's certificate cannot serve")]
     WrongUse,
@@ -112,6 +115,9 @@ const HELLO: u32 = 1;
 const UNNAMED: u32 = 2;
 const OTHER_DOMAIN: u32 = 3;
 const WRONG_PEER: u32 = 4;
+const EXPIRED: u32 = 5;
+const REVOKED: u32 = 6;
+const REMOVED: u32 = 7;
 
 impl UnreachableReason {
     /// True if every retry will fail until an operator changes a certificate, a setting or the installed version.
@@ -137,6 +143,9 @@ impl UnreachableReason {
         let (code, reason) = match self {
             UnreachableReason::Hello(refusal) => (HELLO, wire::encode(refusal)),
             UnreachableReason::PeerCertificate(CertificateFault::OtherDomain) => (OTHER_DOMAIN, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::Expired) => (EXPIRED, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::Revoked) => (REVOKED, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::Removed) => (REMOVED, Vec::new()),
             UnreachableReason::PeerCertificate(_) => (UNNAMED, Vec::new()),
             UnreachableReason::WrongPeer { .. } => (WRONG_PEER, Vec::new()),
             _ => (DONE, Vec::new()),
@@ -151,6 +160,9 @@ impl UnreachableReason {
             Ok(HELLO) => wire::decode(&close.reason).map_or(UnreachableReason::NotAPeer, UnreachableReason::Hello),
             Ok(UNNAMED) => UnreachableReason::OwnCertificate(CertificateFault::Unnamed),
             Ok(OTHER_DOMAIN) => UnreachableReason::OwnCertificate(CertificateFault::OtherDomain),
+            Ok(EXPIRED) => UnreachableReason::OwnCertificate(CertificateFault::Expired),
+            Ok(REVOKED) => UnreachableReason::OwnCertificate(CertificateFault::Revoked),
+            Ok(REMOVED) => UnreachableReason::OwnCertificate(CertificateFault::Removed),
             Ok(WRONG_PEER) => UnreachableReason::NotExpected,
             _ => UnreachableReason::NotAPeer,
         }

@@ -11,9 +11,10 @@ impl NamespaceArguments {
     /// Gives bytes to a file, with one log entry.
     pub(super) async fn commit(&self, request: Once<Commit>, client: &Caller) -> Result<Committed, Refusal> {
         let Once { key, request: mut commit } = request;
-        let mut finished = None;
+        let (mut finished, mut prepared) = (None, None);
         let upload = match commit.upload.take() {
             Some(UploadedBytes::Small(small)) => {
+                prepared = Some(small.prepared.placement.blob.number);
                 Some(CheckedUpload::Small(Box::new(self.confirm(*small, client).await?)))
             }
             Some(UploadedBytes::Open(mut open)) => {
@@ -31,6 +32,9 @@ impl NamespaceArguments {
         let committed = self.raft.write_for(client, key.of(commit.with_upload(upload))).await;
         if let (Err(Refusal::CopiesPending { .. }), Some(finished)) = (&committed, finished) {
             self.record_reports(finished, client).await?;
+        }
+        if let (Ok(_), Some(blob)) = (&committed, prepared) {
+            self.ids.handle_stored(client, blob);
         }
         committed
     }

@@ -44,7 +44,7 @@ impl NamespaceArguments {
     ) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeRemoved { by: client.to_string(), member: node };
-        self.change_members(request.key, client, self.raft.remove_member(node), decision).await
+        self.change_members(request.key, client, self.bar_and_remove(node), decision).await
     }
 
     /// Changes the members of the metadata cluster, unless an earlier try of the request has done so.

@@ -7,7 +7,7 @@ use dfs_core::health::{self, Problem};
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
-use dfs_core::meta::{self, NodeRecord, StateError, StorageNodes};
+use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
@@ -62,7 +62,11 @@ impl NamespaceArguments {
         Ok(nodes.into_iter().zip(status).map(describe).collect())
     }
 
-    async fn node_status(&self, nodes: &[NodeRecord], deadline: Instant) -> Result<Vec<NodeStatus>, Refusal> {
+    pub(super) async fn node_status(
+        &self,
+        nodes: &[NodeRecord],
+        deadline: Instant,
+    ) -> Result<Vec<NodeStatus>, Refusal> {
         Ok(self.watcher.status(nodes.iter().map(|node| node.node).collect(), deadline).await?)
     }
 
@@ -78,7 +82,12 @@ impl NamespaceArguments {
     }
 
     /// Counts the copies on storage nodes that are alive. Refuses while a new leader has not heard of all nodes.
-    pub(super) async fn count_copies(&self, request: CountCopies, deadline: Instant) -> Result<CountedCopies, Refusal> {
+    pub(super) async fn count_copies(
+        &self,
+        request: CountCopies,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<CountedCopies, Refusal> {
         self.raft.read_index().await?;
         let nodes: Vec<NodeRecord> = self.raft.storage_nodes().iter().cloned().collect();
         let status = self.node_status(&nodes, deadline).await?;
@@ -89,12 +98,13 @@ impl NamespaceArguments {
         let (known, time) = (self.raft.storage_nodes(), self.raft.cluster_time());
         let alive =
             alive.map(|(record, _)| (record.node, (record.mode.at(time), known.domains(record.node)))).collect();
-        self.raft.read_local(move |view| meta::count_copies(view, request, &alive)).await
+        let caller = client.clone();
+        self.raft.read_local(move |view| Access::of(view, &caller)?.count_copies(request, &alive)).await
     }
 
-    pub(super) async fn degraded_files(&self, deadline: Instant) -> Result<DegradedFiles, Refusal> {
+    pub(super) async fn degraded_files(&self, client: &Caller, deadline: Instant) -> Result<DegradedFiles, Refusal> {
         let blobs = self.repair.seat.ask(RepairMessage::Degraded, deadline).await?;
-        self.raft.read(move |view| meta::degraded_files(view, &blobs)).await
+        self.read(client, move |access| access.degraded_files(&blobs)).await
     }
 
     pub(super) async fn history(&self, request: NodeHistory, deadline: Instant) -> Result<NodeHealthHistory, Refusal> {
@@ -185,7 +195,7 @@ impl NamespaceArguments {
 }
 
 /// Returns the size and the free space of the file systems of all live storage nodes, and the space that files can use.
-fn space<'n>(
+pub(super) fn space<'n>(
     known: &StorageNodes,
     nodes: impl Iterator<Item = (&'n NodeRecord, &'n NodeStatus)>,
     replication: u8,

@@ -2,7 +2,7 @@
 
 use super::NamespaceArguments;
 use dfs_core::limit::LOCK_WAIT_MS;
-use dfs_core::meta::{self, Caller};
+use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, RenewSession, SetClaim};
 use std::time::Duration;
@@ -10,8 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 impl NamespaceArguments {
     pub(super) async fn renew(&self, request: RenewSession, client: &Caller) -> Result<Duration, Refusal> {
-        let user = client.name().to_owned();
-        let lease = self.raft.look_up(move |view| meta::session_lease(view, request.session, &user)).await?;
+        let lease = self.look_up(client, move |access| access.session_lease(request.session)).await?;
         self.sessions.renew(request.session).map(|()| lease)
     }
 
@@ -24,12 +23,12 @@ impl NamespaceArguments {
         Ok(outcome)
     }
 
-    pub(super) async fn find_conflict(&self, request: FindConflict) -> Result<Option<Lock>, Refusal> {
+    pub(super) async fn find_conflict(&self, request: FindConflict, client: &Caller) -> Result<Option<Lock>, Refusal> {
         let mut waiter = request.waits.then(|| self.sessions.watch(request.inode)).flatten();
         let deadline = Instant::now() + Duration::from_millis(LOCK_WAIT_MS);
         loop {
             let request = request.clone();
-            let conflict = self.raft.look_up(move |view| meta::find_conflict(view, &request)).await?;
+            let conflict = self.look_up(client, move |access| access.find_conflict(&request)).await?;
             let Some(waiter) = waiter.as_mut().filter(|_| conflict.is_some() && Instant::now() < deadline) else {
                 return Ok(conflict);
             };

@@ -4,10 +4,12 @@ use super::NamespaceArguments;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
-use dfs_core::meta::{self, Caller, ReserveIds, ReservedIds, SmallBlob};
+use dfs_core::meta::{self, Access, Caller, ReserveIds, ReservedIds, SmallBlob};
+use dfs_core::prepared::PreparedBlobs;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{PrepareBlob, PreparedBlob, SmallUpload};
 use dfs_engine::raft::RaftHandle;
+use dfs_transport::lock;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -18,12 +20,16 @@ const TIME: Duration = Duration::from_millis(SMALL_FILE_MS);
 
 /// Blob numbers that this metadata node has reserved while it was the leader. Nobody else uses them.
 #[derive(Clone, Debug, Default)]
-pub struct IdPool(Arc<Mutex<Option<ReservedIds>>>);
+pub struct IdPool {
+    unused: Arc<Mutex<Option<ReservedIds>>>,
+    /// The numbers that users have got, and not stored yet.
+    prepared: Arc<lock::Mutex<PreparedBlobs>>,
+}
 
 impl IdPool {
     /// Returns an unused number, with which a blob can be committed for at least [`TIME`].
     async fn draw(&self, raft: &RaftHandle, random: u64) -> Result<BlobNumber, Refusal> {
-        let mut pool = self.0.lock().await;
+        let mut pool = self.unused.lock().await;
         let lasts = |reserved: &ReservedIds| raft.cluster_time().plus(TIME) <= reserved.until;
         let mut reserved = match pool.take().filter(|reserved| !reserved.ids.is_empty() && lasts(reserved)) {
             Some(reserved) => reserved,
@@ -33,6 +39,11 @@ impl IdPool {
         reserved.ids.start = BlobNumber(number.0 + 1);
         *pool = Some(reserved);
         Ok(number)
+    }
+
+    /// Records that a commit of a client has stored a small blob.
+    pub(super) fn handle_stored(&self, client: &Caller, blob: BlobNumber) {
+        self.prepared.lock().handle_stored(client.name(), blob);
     }
 }
 
@@ -45,10 +56,13 @@ impl NamespaceArguments {
         deadline: Instant,
     ) -> Result<PreparedBlob, Refusal> {
         let PrepareBlob { chunk_size, size, .. } = request;
-        let (replication, write_quorum) = self.placing(move |view| meta::preparation_state(view, &request)).await?;
+        let caller = client.clone();
+        let (replication, write_quorum) =
+            self.placing(move |view| Access::of(view, &caller)?.preparation_state(&request)).await?;
         self.raft.check_space().await?;
         let nodes = self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
         let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
+        self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), client.name(), number)?;
         let blob = BlobId { number, random: self.entropy.number() };
         let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));
         let allocation = meta::small_file_placement(blob, chunk_size, write_quorum, nodes);

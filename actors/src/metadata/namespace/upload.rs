@@ -5,7 +5,7 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
 use dfs_core::meta::{
-    self, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
+    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
     StateReader, StorageNodes, TakeOverUpload,
 };
 use dfs_core::placement::{self, PlacementGoal};
@@ -34,17 +34,18 @@ impl NamespaceArguments {
         let registered = self.raft.storage_nodes();
         let candidates = self.watcher.candidates(registered.staying().collect(), deadline).await?;
         let goal = PlacementGoal { replication, quorum, hosts: registered.staying_hosts() };
-        let mut chosen = placement::choose(&candidates, goal, excluded, self.entropy.number());
-        // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
-        if chosen.is_err() {
-            self.raft.check_leadership()?;
+        let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number()) {
+            Ok(nodes) => nodes,
+            Err(refusal) => {
+                // A leader without a quorum receives no heartbeats, so it cannot know which storage nodes are available.
+                self.raft.check_leadership()?;
+                return Err(self.explain_shortage(refusal, quorum, deadline).await);
+            }
+        };
+        if size.is_some_and(|size| size <= EAGER_CHUNK_BYTES_MAX.into()) {
+            placement::share_primary(&mut nodes, &candidates, self.raft.cluster_time());
         }
-        if let Ok(nodes) = &mut chosen
-            && size.is_some_and(|size| size <= EAGER_CHUNK_BYTES_MAX.into())
-        {
-            placement::share_primary(nodes, &candidates, self.raft.cluster_time());
-        }
-        chosen
+        Ok(nodes)
     }
 
     /// Returns the result of `read`, which finds out whether the leader has to choose storage nodes for a request.
@@ -75,8 +76,8 @@ impl NamespaceArguments {
         client: &Caller,
         deadline: Instant,
     ) -> Result<CreatedBlob, Refusal> {
-        let asked = request.clone();
-        let placing = self.placing(move |view| meta::creation_state(view, &asked)).await?;
+        let (asked, caller) = (request.clone(), client.clone());
+        let placing = self.placing(move |view| Access::of(view, &caller)?.creation_state(&asked)).await?;
         let created = match placing {
             PlacementNeed::Done(created) => created,
             PlacementNeed::Needed { replication, write_quorum } => {
@@ -97,8 +98,8 @@ impl NamespaceArguments {
         deadline: Instant,
     ) -> Result<GroupPlacement, Refusal> {
         check_bounds(&request)?;
-        let asked = request.clone();
-        let placing = self.placing(move |view| meta::allocation_state(view, &asked)).await?;
+        let (asked, caller) = (request.clone(), client.clone());
+        let placing = self.placing(move |view| Access::of(view, &caller)?.allocation_state(&asked)).await?;
         let allocation = match placing {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
@@ -128,14 +129,14 @@ impl NamespaceArguments {
     pub(super) async fn resume(&self, request: ResumeUpload, client: &Caller) -> Result<FoundUpload, Refusal> {
         let command = TakeOverUpload::from(request);
         let asked = command.clone();
-        match self.raft.read(move |view| meta::resumption_state(view, &asked)).await? {
+        match self.read(client, move |access| access.resumption_state(&asked)).await? {
             Some(found) => Ok(found),
             None => self.raft.write_for(client, command).await,
         }
     }
 
     pub(super) async fn locate_upload(&self, request: LocateUpload, client: &Caller) -> Result<UploadPage, Refusal> {
-        let groups = self.raft.read(move |view| meta::locate_upload(view, &request)).await?;
+        let groups = self.read(client, move |access| access.locate_upload(&request)).await?;
         let issuer = TokenIssuer::new(&self.raft)?;
         let group = |OpenGroup { allocation, chunks }| UploadGroup {
             placement: issuer.placement(allocation, client.name()),

@@ -53,6 +53,12 @@ impl BackupNodes {
         }
         choice.chosen.contains(&node)
     }
+
+    /// Returns true if this node was chosen to keep backups.
+    #[must_use]
+    pub fn is_chosen(&self, node: NodeId) -> bool {
+        self.0.lock().chosen.contains(&node)
+    }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
-    CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FreedBlobs, Heartbeat, HeartbeatReply, LateReport,
-    Order, OrderTask, Receipt, Register, Registered, Report,
+    CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FetchRevocations, FreedBlobs, Heartbeat,
+    HeartbeatReply, LateReport, Order, OrderTask, Receipt, Register, Registered, Report, ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
@@ -35,6 +35,9 @@ impl WatcherArguments {
         let Some(node) = inbound.peer.node() else {
             return drop(inbound.exchange.refuse(Refusal::NotPermitted).await);
         };
+        if let Err(refusal) = self.check_not_removed(node).await {
+            return drop(inbound.exchange.refuse(refusal).await);
+        }
         match inbound.method {
             Register::METHOD => match self.register(node, &inbound, watcher).await {
                 Ok(registered) => drop(inbound.exchange.reply(&registered).await),
@@ -50,6 +53,14 @@ impl WatcherArguments {
             },
             DropCopies::METHOD => match self.drop_copies(node, &inbound).await {
                 Ok(dropped) => drop(inbound.exchange.reply(&dropped).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
+            FetchRevocations::METHOD => match self.sign_revocations(&inbound).await {
+                Ok(page) => drop(inbound.exchange.reply(&page).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
+            ReturnRevocations::METHOD => match self.take_revocations(node, &inbound).await {
+                Ok(()) => drop(inbound.exchange.reply(&()).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
@@ -239,6 +250,7 @@ impl WatcherArguments {
             backup_age_max_ms,
             backup_bytes: self.freed.backup_bytes(),
             settings,
+            revocations: self.raft.revocations(),
         })
     }
 

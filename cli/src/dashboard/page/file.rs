@@ -37,6 +37,11 @@ pub fn page(context: Context<'_>, map: &ChunkMap) -> Markup {
     }
 }
 
+/// Shows a file without its chunks.
+pub fn details_only(file: &FileInfo) -> Markup {
+    card("Details", "", details(file))
+}
+
 fn details(file: &FileInfo) -> Markup {
     facts([
         ("Type", html! { (type_text(file.attributes.file_type)) }),

@@ -39,6 +39,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
     let at_risk = if at_risk > 0 { format!("At risk ({})", grouped(at_risk)) } else { "At risk".to_owned() };
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
     let lists = [("Browse", Route::ROOT), (at_risk.as_str(), Route::AtRisk), ("Trash", Route::TRASH)];
+    let is_shown = |link: &Route| context.snapshot.is_observer || *link != Route::AtRisk;
     let parents = (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok());
     html! {
         div.title {
@@ -56,7 +57,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
                 h1 { (name(title(route))) }
             }
             nav.switch aria-label="Lists of files" {
-                @for (text, link) in lists {
+                @for (text, link) in lists.into_iter().filter(|(_, link)| is_shown(link)) {
                     a href=(link) aria-current=[(link == current).then_some("true")] { (text) }
                 }
             }

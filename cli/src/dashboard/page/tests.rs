@@ -3,6 +3,7 @@ use crate::command::command_line::CommandLine;
 use crate::dashboard::chunk_map::{ChunkMap, MappedChunk};
 use crate::dashboard::history::TrafficHistory;
 use crate::dashboard::snapshot::LeaderReport;
+use crate::dashboard::usage_map::UsageMap;
 use crate::verb::admin::nodes::tests::{metadata_node, storage_node};
 use crate::verb::admin::status::tests::summary;
 use crate::view::json::tests::{directory_info, file_info};
@@ -16,7 +17,7 @@ use dfs_core::name::FileName;
 use dfs_core::traffic::TrafficSample;
 use dfs_core::wire::metadata::{
     Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind, Health, LackingChunks,
-    ListEntry, NodeMode, RemovalReason, StartKind, StorageLoad, StorageNodeInfo,
+    ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
 };
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
@@ -51,6 +52,7 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
         at: NOW,
         diagnosis: Diagnosis::of(&summary),
         has_leader: true,
+        is_observer: true,
         members: vec![report("metadata-1"), no_report("metadata-2")],
         events: Arc::new((0..10_000).map(started).collect()),
         traffic,
@@ -85,7 +87,21 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     };
     let map = ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
     let node = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
+    let usage = |stored_bytes| Usage {
+        inode: file_info("a", 0).inode,
+        files: 1,
+        directories: 1,
+        bytes: 1,
+        stored_bytes,
+        quota: Quota::default(),
+    };
+    let (used, none) = (QuotaAmount { bytes: 95, files: 1 }, QuotaAmount::default());
+    let quota = Quota { bytes: Some(100), files: Some(9) };
+    let full = QuotaInfo { inode: usage(0).inode, directory: name.into(), quota, used, reserved: none, trash: none };
+    let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
+    let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![full], is_partial: true };
     let looked_up = [
+        (Route::Usage { name: Some(path.clone()) }, Subject::Usage(usage)),
         (Route::directory(path.clone()), Subject::Directory(EntryPage { entries, more: true })),
         (Route::file(path), Subject::File(Box::new(map))),
         (Route::TRASH, Subject::Trash(trash)),
@@ -137,6 +153,22 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
         assert!(html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""), "{}", page.0);
         let html = shown(&Snapshot { report: None, ..outage.clone() }, &(page.0, None));
         assert!(html.contains("Only a leader knows"), "{html}");
+    }
+}
+
+#[test]
+fn a_user_who_is_no_observer_sees_only_its_files() {
+    let restricted = Snapshot { is_observer: false, report: None, members: Vec::new(), ..snapshot(3, "a") };
+    let details = Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
+    let others = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
+    for page in others.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
+        let html = shown(&restricted, &page);
+        let has_files = matches!(page.0, Route::Directory { .. } | Route::File { .. } | Route::Trash { .. });
+        assert_eq!(html.contains("Browse your files"), !has_files, "{}", page.0);
+        assert!(
+            !["storage-", "No metadata leader", ">Nodes<", "At risk"].iter().any(|text| html.contains(text)),
+            "{html}"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! `fsck`: lists the files that lack live copies, from the metadata alone.
+//! `fsck`: lists the files that lack live copies, from the metadata alone. It also recomputes the sums of usage.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -7,8 +7,10 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
+use dfs_client::ClientError;
 use dfs_client::report::{FsckReport, unchecked_nodes};
 use dfs_core::name::FileName;
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
 use std::collections::BTreeMap;
 
@@ -20,7 +22,9 @@ Examples:
   dfs-cli fsck
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.";
+A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.
+
+For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a recorded sum differs.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -43,16 +47,29 @@ impl FsckArgs {
                 *files.entry(file.name).or_default() += file.totals;
             }
         };
-        let (unchecked, totals) = run_with_client(
+        let (unchecked, totals, wrong_usage) = run_with_client(
             |world| self.cluster.client(world),
             async |_, client| {
                 // In this order, a node that finishes its check meanwhile is still named.
                 let unchecked = unchecked_nodes(&client.admin().nodes().await?.storage);
-                Ok((unchecked, client.admin().count_copies(None, add).await?))
+                let totals = client.admin().count_copies(None, add).await?;
+                let wrong_usage = match client.admin().check_usage().await {
+                    Err(ClientError::Refused(Refusal::NotPermitted)) => None,
+                    checked => Some(checked?),
+                };
+                Ok((unchecked, totals, wrong_usage))
             },
         )?;
-        let report = || FsckReport::new(totals, &files, files.len() == FILES_MAX, &unchecked);
+        let report = || FsckReport::new(totals, &files, files.len() == FILES_MAX, &unchecked, wrong_usage.as_ref());
         show(self.json, report, || text(totals, &files, &unchecked))?;
+        if let Some(first) = wrong_usage.iter().flatten().next().filter(|_| totals.unavailable == 0) {
+            let directories = count(wrong_usage.iter().flatten().count() as u64, "directory", "directories");
+            return Err(Failure::new(
+                Exit::Integrity,
+                format_args!("the usage of {directories} is wrong, first of inode {first}"),
+            )
+            .hint("this is a bug, please report it; files are not affected, but `du` and quotas are"));
+        }
         let have = |chunks| count(chunks, "chunk has", "chunks have");
         match (totals.unavailable, totals.under_replicated) {
             (0, 0) => Ok(()),

@@ -33,7 +33,7 @@ const REMOVE_EXAMPLES: &str = "\
 Example:
   dfs-cli meta remove metadata-1
 
-The node keeps its data. Stop its process afterwards.";
+The node keeps its data, and its number is barred until `dfs-cli meta add`. Stop its process afterwards. If the machine is no longer trusted, also run `dfs-cli certs revoke`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -35,7 +35,7 @@ Examples:
 
 If a path begins with dfs: or with the name of a cluster and a colon, the other paths are local. Otherwise all are in the cluster.
 
-Copies within a cluster take no time and no space: both files use the same data until one of them changes. Copying a file is atomic; copying a directory is not. If the new directory exists, the files are added to it. Hard links become separate files.";
+Copies within a cluster take no time and no space: both files use the same data until one of them changes. The exception is an edited file whose copy has other grants or another quota. Copying a file is atomic; copying a directory is not. If the new directory exists, the files are added to it. Hard links become separate files.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

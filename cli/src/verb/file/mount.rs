@@ -112,7 +112,10 @@ impl MountArgs {
         // Each open file may need a temporary one.
         let limit = rustix::process::getrlimit(Resource::Nofile);
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-        let log = tracing_subscriber::fmt().with_env_filter("dfs_mount=info").with_ansi(false).with_writer(io::stderr);
+        let log = tracing_subscriber::fmt()
+            .with_env_filter("dfs_mount=info,dfs_transport::renewal=info")
+            .with_ansi(false)
+            .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
         runtime::run(async |world| self.serve(&world).await)
     }

@@ -9,8 +9,9 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, FileName};
+use dfs_client::{Client, ClientError, FileName};
 use dfs_core::limit::REPLICATION_MAX;
+use dfs_core::refusal::Refusal;
 use std::cell::Cell;
 
 /// Number of files between two lines of progress.
@@ -94,7 +95,11 @@ async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failu
 
 /// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.
 pub async fn check_zones(client: &Client, copies: u64) -> Result<(), Failure> {
-    let status = client.admin().status().await?;
+    let status = match client.admin().status().await {
+        // Only observers know the zones.
+        Err(ClientError::Refused(Refusal::NotObserver { .. })) => return Ok(()),
+        status => status?,
+    };
     let zones = status.domains[0] as u64;
     if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
         return Ok(());

@@ -1,15 +1,21 @@
-//! `certs`: creates and shows certificates.
+//! `certs`: creates, shows and revokes certificates.
 
+mod revoke;
+
+use crate::command::connect::ClusterChoice;
 use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::lab::launcher::Shape;
 use crate::local::certificate::{self, CertificateDirectory};
+use crate::local::client_file::authority_directory;
 use crate::view::moment::{span, utc};
 use crate::view::output::print;
-use crate::view::table::labelled;
+use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
+use dfs_client::cluster::ClusterFile;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
+use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
@@ -17,6 +23,7 @@ Examples:
   dfs-cli certs ca
   dfs-cli certs issue --role metadata --name 1
   dfs-cli certs show certs/metadata-1.pem
+  dfs-cli certs revoke certs/storage-4.pem
 
 Whoever has ca.key can act as any node or client: keep it off the nodes.";
 
@@ -68,7 +75,7 @@ enum CertsVerb {
     },
     /// Replace all certificates and keys in a directory by new ones, except those of the authority
     #[command(
-        after_help = "Example:\n  dfs-cli certs renew --dir certs\n\nCopy each .pem and .key that is still needed to its machine. Running nodes use them within ten seconds."
+        after_help = "Example:\n  dfs-cli certs renew --dir certs\n\nCopy each .pem and .key that is still needed to its machine. Running nodes and mounts use them within ten seconds. The old keys stay valid until they expire or are revoked."
     )]
     Renew {
         /// Number of days for which the certificates are valid
@@ -81,9 +88,22 @@ enum CertsVerb {
     /// Show the contents of a certificate
     #[command(after_help = "Example:\n  dfs-cli certs show certs/metadata-1.pem")]
     Show {
-        /// Certificate file (PEM)
+        /// Certificate file (PEM), or client file
         file: PathBuf,
     },
+    /// List the certificates that an authority has issued, with their keys
+    #[command(after_help = "Example:\n  dfs-cli certs list --dir /etc/dfs")]
+    List {
+        /// Directory of the authority [default: that of `ca` in the cluster file, or certs]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        cluster: ClusterChoice,
+    },
+    /// Revoke one key for good, such as that of a stolen laptop
+    Revoke(revoke::RevokeArgs),
+    /// List the keys, users and metadata nodes that the cluster refuses
+    Revoked(revoke::RevokedArgs),
 }
 
 impl CertsArgs {
@@ -111,26 +131,53 @@ impl CertsArgs {
                 print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>())
             }
             CertsVerb::Show { file } => show(&file, world.wall_clock.now()),
+            CertsVerb::List { dir, cluster } => {
+                let dir = dir.or_else(|| own_authority(&cluster)).unwrap_or_else(|| "certs".into());
+                list(&CertificateDirectory::new(&dir).list()?, world.wall_clock.now())
+            }
+            CertsVerb::Revoke(arguments) => arguments.run(&world).await,
+            CertsVerb::Revoked(arguments) => arguments.run(&world).await,
         })
     }
 }
 
-fn show(file: &Path, now: WallTime) -> Result<(), Failure> {
-    let certificate = certificate::inspect(file)?;
-    let owner = match certificate.role {
-        Some(role) if !certificate.is_authority => format!("{role} {}", certificate.name),
-        _ => "certificate authority".to_owned(),
-    };
-    let state = match certificate::remaining(certificate.not_after, now) {
+/// Returns the directory of the cluster's authority, if its key is on this machine.
+fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
+    authority_directory(&ClusterFile::find(&cluster.path().ok()?).ok()?)
+}
+
+fn owner(certificate: &CertificateSummary) -> String {
+    match certificate.role {
+        Some(role) => format!("{role} {}", certificate.name),
+        None => "certificate authority".to_owned(),
+    }
+}
+
+fn state(certificate: &CertificateSummary, now: WallTime) -> String {
+    match certificate::remaining(certificate.not_after, now) {
         _ if now < certificate.not_before => "not valid yet".to_owned(),
         left if left.is_zero() => "expired".to_owned(),
         left => format!("{} left", span(left)),
-    };
+    }
+}
+
+fn list(certificates: &[CertificateSummary], now: WallTime) -> Result<(), Failure> {
+    let mut table = Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]);
+    for certificate in certificates {
+        table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
+    }
+    print(table)
+}
+
+fn show(file: &Path, now: WallTime) -> Result<(), Failure> {
+    let certificate = certificate::inspect(file)?;
+    let (owner, state) = (owner(&certificate), state(&certificate, now));
     print(labelled([
         ("owner", owner),
         ("domain", certificate.domain.to_string()),
         ("from", format!("{} UTC", utc(certificate.not_before))),
         ("until", format!("{} UTC ({state})", utc(certificate.not_after))),
+        ("key", certificate.key.to_string()),
         ("SHA-256", certificate.fingerprint.to_string()),
     ]))
 }

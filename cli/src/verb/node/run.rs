@@ -8,7 +8,6 @@ mod watchdog;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime;
-use crate::local::certificate;
 use crate::view::logging;
 use clap::Args;
 use daemon::Initialisation;
@@ -84,7 +83,6 @@ impl NodeArgs {
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
-        certificate::refuse_exposed_key(&settings.key)?;
         let repeats = logging::start(&settings)?;
         daemon::run(settings, initialisation, repeats, self.fault_file)
     }

@@ -1,5 +1,6 @@
 //! The fields that each type of event has for programs.
 
+use crate::report::access::right_words;
 use dfs_core::id::NodeName;
 use dfs_core::liveness::HealthCause;
 use dfs_core::settings::SettingChange;
@@ -79,6 +80,18 @@ pub enum EventDetails {
         /// The settings with their new values.
         settings: Vec<SettingValue>,
     },
+    /// An operator revoked a key. The kind is `access`.
+    KeyRevoked {
+        /// The name in the certificate of the operator.
+        by: String,
+        /// The id of the key, as in `certs show`.
+        key: String,
+    },
+    /// A storage node returned revocations that a recovery had lost. The kind is `access`.
+    RevocationsReturned {
+        /// Number of revoked users, keys and nodes that the metadata lacked.
+        revocations: u64,
+    },
     /// Repair found missing replicas. The kind is `repair`.
     RepairBegan {
         /// Number of missing replicas.
@@ -133,6 +146,72 @@ pub enum EventDetails {
         /// The name in the certificate of the operator.
         by: String,
     },
+    /// An administrator added a user. The kind is `access`.
+    UserAdded {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The directory on which it got all rights, or `#` and its id if you may not list it.
+        home: Option<String>,
+        /// The quota that this directory got.
+        quota_bytes: Option<u64>,
+    },
+    /// An administrator removed a user. The kind is `access`.
+    UserRemoved {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+    },
+    /// An administrator added a user to a group, or removed it. The kind is `access`.
+    MembershipSet {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The name of the group.
+        group: String,
+        /// True if the user is a member now.
+        member: bool,
+    },
+    /// A grant was made, changed or removed. The kind is `access`.
+    GrantChanged {
+        /// The name in the certificate of the user who has changed it.
+        by: String,
+        /// The name of the directory, or `#` and its id if you may not list it.
+        directory: String,
+        /// `user` or `group`.
+        grantee_kind: &'static str,
+        /// The name of that user or group.
+        grantee: String,
+        /// The rights before the change.
+        rights_before: Vec<&'static str>,
+        /// The rights after the change.
+        rights: Vec<&'static str>,
+    },
+    /// A quota was set, changed or lifted. The kind is `quota`.
+    QuotaChanged {
+        /// The name in the certificate of the user who has changed it.
+        by: String,
+        /// The name of the directory, or `#` and its id if you may not list it.
+        directory: String,
+        /// The new limit of stored bytes.
+        quota_bytes: Option<u64>,
+        /// The new limit of files and directories.
+        quota_files: Option<u64>,
+    },
+    /// The number of copies of a file or directory has changed. The kind is `redundancy`.
+    RedundancySet {
+        /// The name in the certificate of the user who has changed it.
+        by: String,
+        /// The name of the file or directory, or `#` and its id if you may not list it.
+        name: String,
+        /// The new number of copies.
+        copies: u8,
+        /// Number of other files that the same user gave the same number within a second.
+        others: u64,
+    },
 }
 
 /// A setting with its new value.
@@ -180,6 +259,8 @@ impl From<&Decision> for EventDetails {
                 let setting = |SettingChange { key, value }| SettingValue { key: key.setting().name, value };
                 EventDetails::SettingsChanged { by, settings: changes.into_iter().map(setting).collect() }
             }
+            Decision::KeyRevoked { by, key } => EventDetails::KeyRevoked { by, key: key.to_string() },
+            Decision::RevocationsReturned { entries, .. } => EventDetails::RevocationsReturned { revocations: entries },
             Decision::RepairBegan { replicas, bytes } => {
                 EventDetails::RepairBegan { missing_copies: replicas, missing_bytes: bytes }
             }
@@ -198,6 +279,31 @@ impl From<&Decision> for EventDetails {
             }
             Decision::SessionEnded { session, label, by } => {
                 EventDetails::SessionEnded { session: session.0, label, by }
+            }
+            Decision::UserAdded { by, user, home } => {
+                let (home, quota) = home.map(|(place, quota)| (place.to_string(), quota)).unzip();
+                EventDetails::UserAdded { by, user, home, quota_bytes: quota.and_then(|quota| quota.bytes) }
+            }
+            Decision::UserRemoved { by, user } => EventDetails::UserRemoved { by, user },
+            Decision::MembershipSet { by, user, group, is_member } => {
+                EventDetails::MembershipSet { by, user, group, member: is_member }
+            }
+            Decision::GrantChanged { by, principal, change } => EventDetails::GrantChanged {
+                by,
+                directory: change.place.to_string(),
+                grantee_kind: principal.kind(),
+                grantee: principal.name().to_owned(),
+                rights_before: right_words(change.before),
+                rights: right_words(change.after),
+            },
+            Decision::QuotaChanged { by, change } => EventDetails::QuotaChanged {
+                by,
+                directory: change.place.to_string(),
+                quota_bytes: change.after.bytes,
+                quota_files: change.after.files,
+            },
+            Decision::RedundancySet { by, place, copies, others } => {
+                EventDetails::RedundancySet { by, name: place.to_string(), copies, others }
             }
             Decision::UnknownChunksDiscarded { by } => EventDetails::UnknownChunksDiscarded { by },
         }

@@ -75,14 +75,15 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
 }
 
 /// Registers a process start of a storage node. If the node has another store (data directory) than before, its
-/// generation increases, so that all copies on the old store stop counting without any change to their records.
+/// generation increases, so that all copies on the old store stop counting without any change to their records. The number of a
+/// removed node is refused, whatever its store.
 pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
     let RegisterNode { node, boot, store, address, location } = command.clone();
     if !location.names().into_iter().all(Location::is_name) {
         return Err(Refusal::Malformed.into());
     }
     let known = tx.node(node)?;
-    if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed && known.store == store) {
+    if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed) {
         return Err(Refusal::NodeRemoved.into());
     }
     if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
@@ -99,7 +100,7 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     };
     let has_moved = known.as_ref().is_some_and(|known| known.location != location);
     tx.counters.losses += u64::from(has_moved);
-    let mode = known.map(|known| known.mode).filter(|mode| *mode != NodeMode::Removed);
+    let mode = known.map(|known| known.mode);
     let is_new = mode.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
     let mode = mode.unwrap_or_default();

@@ -27,16 +27,21 @@ const OVERHEAD_BYTES: u64 = 49;
 ///
 /// # Errors
 /// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
+/// [`Refusal::Malformed`] if another user has used its id.
 pub fn once<T: Serialize + DeserializeOwned>(
     tx: &mut Transaction<'_>,
     key: RequestKey,
     execute: impl FnOnce(&mut Transaction<'_>) -> Result<T, MetadataError>,
 ) -> Result<T, MetadataError> {
-    if let Some(result) = kept(tx, key)? {
+    if let Some(RequestRecord { user, result, .. }) = kept(tx, key)? {
+        if user != tx.request.user {
+            return Err(Refusal::Malformed.into());
+        }
         return Ok(encoding::decode(&result).map_err(|_| REQUESTS.damaged(key.id))?);
     }
     let outcome = execute(tx)?;
-    let record = RequestRecord { at: tx.counters.time, result: encoding::encode(&outcome) };
+    let record =
+        RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result: encoding::encode(&outcome) };
     keep(tx, key.id, &record)?;
     Ok(outcome)
 }
@@ -57,9 +62,9 @@ pub fn record(_: &mut Transaction<'_>, _: &RecordRequest) -> Result<(), Metadata
 fn kept(
     tx: &Transaction<'_>,
     RequestKey { id, first_tried, .. }: RequestKey,
-) -> Result<Option<Vec<u8>>, MetadataError> {
+) -> Result<Option<RequestRecord>, MetadataError> {
     if let Some(record) = tx.get(REQUESTS, id)? {
-        return Ok(Some(record.result));
+        return Ok(Some(record));
     }
     let counters = &tx.counters;
     if is_over(counters.time, first_tried) || first_tried < counters.forgotten_before {

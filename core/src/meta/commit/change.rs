@@ -6,17 +6,18 @@ use super::{small_file, upload};
 use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{description, inodes, mark, quota, reservation, trash, version};
 use crate::meta::record::{
     Amount, EntryTarget, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
 use crate::meta::state::{BLOBS, INODES, Transaction};
-use crate::meta::table::MetadataError;
+use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{entries, path, removal, replication};
 use crate::model::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FilePath, FileTarget, FileType,
-    NewInode, RemovalReason,
+    NewInode, RemovalReason, Right,
 };
 use crate::name::FileName;
 use crate::quorum::Redundancy;
@@ -217,6 +218,17 @@ fn copies(
 ) -> Result<u8, MetadataError> {
     let inherited = || replication::inherited(&tx.state, directory);
     let (uploaded, copied) = (content.uploaded_copies(), base.map(|base| base.redundancy.copies()));
+    if !tx.request.is_privileged && new.replication.is_none() {
+        // The upload may have been opened elsewhere. Only a manager can give a file another number than that of its directory.
+        let inherited = inherited()?;
+        let is_manager = || -> Result<bool, StateError> {
+            let parent = inodes::referred(&tx.state, directory)?;
+            Ok(Requester::of(tx)?.at_first_name(&tx.state, directory, &parent)?.has(Right::Manage))
+        };
+        if uploaded.into_iter().chain(copied).all(|copies| copies == inherited) || !is_manager()? {
+            return Ok(inherited);
+        }
+    }
     // The number of an open upload was checked when it was opened. That of a small one comes from the client.
     let is_checked =
         matches!(content.commit.upload, Some(CheckedUpload::Open(_))) || content.commit.mode == CommitMode::Append;

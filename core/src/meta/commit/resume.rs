@@ -1,6 +1,6 @@
 //! Resumes interrupted uploads: a new run of the client takes over the open upload of an earlier run.
 //!
-//! An upload matches if it has the requested name, source size, modification time, chunk size and number of copies. The new run
+//! An upload matches if it has the same user, and the requested name, source size, modification time, chunk size and number of copies. The new run
 //! exchanges the nonce (random id) of the upload, so that all further requests of the earlier run are refused.
 
 use super::upload;
@@ -65,13 +65,13 @@ enum UploadMatch {
 /// Takes over the newest open upload that matches the request, if there is one. The upload gets the nonce (random id)
 /// of the request, so that its previous owner can no longer change it.
 pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<FoundUpload, MetadataError> {
-    let found = match search(&tx.state, request)? {
+    let found = match search(&tx.state, &tx.request.user, request)? {
         UploadMatch::Settled(found) => return Ok(found),
         UploadMatch::Fits(found) => *found,
     };
     let (answer, UploadRecords { upload, blob, open }) = (resumed(&found), found);
     charge::take(tx, open.nonce)?;
-    let upload = UploadRecord { user: tx.request.user.clone(), source_time: Some(request.source_time), ..upload };
+    let upload = UploadRecord { source_time: Some(request.source_time), ..upload };
     let (number, open) = (upload.blob, OpenBlob { nonce: request.nonce, progress: tx.counters.time, ..open });
     charge::put(tx, upload, &open, blob.chunk_size)?;
     tx.put(BLOBS, number, &BlobRecord { state: BlobState::Open(open), ..blob });
@@ -85,9 +85,10 @@ pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<Foun
 /// Fails if the command would be refused in the current state.
 pub fn resumption_state(
     view: &dyn StateReader,
+    user: &str,
     request: &TakeOverUpload,
 ) -> Result<Option<FoundUpload>, MetadataError> {
-    Ok(if let UploadMatch::Settled(found) = search(view, request)? { Some(found) } else { None })
+    Ok(if let UploadMatch::Settled(found) = search(view, user, request)? { Some(found) } else { None })
 }
 
 fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload {
@@ -99,8 +100,8 @@ fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload 
     })
 }
 
-/// Finds the newest open upload that matches the request.
-fn search(view: &dyn StateReader, request: &TakeOverUpload) -> Result<UploadMatch, MetadataError> {
+/// Finds the newest open upload of `user` that matches the request.
+fn search(view: &dyn StateReader, user: &str, request: &TakeOverUpload) -> Result<UploadMatch, MetadataError> {
     if let Some(ours) = UPLOADS.get(view, request.nonce)? {
         return Ok(UploadMatch::Settled(resumed(&upload::read(view, ours.blob)?)));
     }
@@ -111,7 +112,7 @@ fn search(view: &dyn StateReader, request: &TakeOverUpload) -> Result<UploadMatc
     {
         let found = upload::read(view, blob)?;
         // Another client may still be appending or editing.
-        if found.upload.source_time.is_none() {
+        if found.upload.source_time.is_none() || found.upload.user != user {
             continue;
         }
         match difference(request, replication, &found) {

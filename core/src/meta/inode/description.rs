@@ -9,7 +9,7 @@ use crate::meta::record::{
 use crate::meta::state::{INODES, TRASH};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, ListEntry};
-use crate::name::FileName;
+use crate::name::{FileName, NameBytes};
 use crate::quorum::Redundancy;
 
 /// Returns the whole name of an entry.
@@ -35,6 +35,11 @@ pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Res
         InodePlace::Trash(key) => TRASH.referred(view, *key)?.origin.map(|origin| origin.name),
     };
     Ok(name.unwrap_or_else(|| FileName::of_nameless(id)))
+}
+
+/// Like [`name_of`], but the name of the root is empty.
+pub fn whole_name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<NameBytes, StateError> {
+    if id == InodeId::ROOT { Ok(NameBytes::default()) } else { Ok((&name_of(view, id, record)?).into()) }
 }
 
 /// Returns the whole name under which an old version was replaced, or else a name of its file.

@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the totals of the cluster and the sums of usage up to date.
 
-use super::{hold, usage};
+use super::{grants, hold, usage};
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{INODES, Transaction};
@@ -66,6 +66,9 @@ pub fn put(tx: &mut Transaction<'_>, id: InodeId, record: &InodeRecord) -> Resul
 
 /// Deletes an inode. The caller has removed its names and its extents.
 pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
+    if INODES.get(&tx.state, id)?.is_some_and(|record| record.is_marked()) {
+        grants::delete_all(tx, id)?;
+    }
     recount(tx, id, None)?;
     tx.delete(INODES, id);
     Ok(())

@@ -4,14 +4,16 @@
 //! need only one copy on each node that stays in the cluster, so that they never hold up a drain. An upload still needs the
 //! write quorum for its commit.
 
-use super::description;
+use super::requester::Requester;
 use super::trash::RemovalGrace;
+use super::{description, inodes};
 use crate::id::{BlobNumber, InodeId};
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
 use crate::meta::record::{BlobRecord, BlobState, InodeBody, InodePlace, InodeRecord, OldVersion, TrashKey, VersionId};
 use crate::meta::state::{INODES, OLD_VERSIONS};
 use crate::meta::table::{StateError, StateReader};
+use crate::model::{Right, Rights};
 use crate::name::FileName;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
@@ -59,9 +61,16 @@ impl BlobUser {
         }
     }
 
-    /// Returns a whole name that the version has or had.
-    pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
+    /// Returns a whole name that the version has or had, or its number if `requester` may not list it there.
+    pub fn name(&self, view: &dyn StateReader, requester: &Requester) -> Result<FileName, StateError> {
+        let (BlobUser::Current(inode, _) | BlobUser::Old(inode, _)) = self;
+        let file = inodes::get(view, *inode)?.map(|record| requester.at_first_name(view, *inode, &record));
+        let mut rights = file.unwrap_or(Ok(Rights::ALL))?;
+        if let BlobUser::Old(_, old) = self {
+            rights = rights & requester.on_old_version(view, old)?;
+        }
         match self {
+            _ if !rights.has(Right::List) => Ok(FileName::of_nameless(*inode)),
             BlobUser::Current(inode, record) => description::name_of(view, *inode, record),
             BlobUser::Old(inode, old) => description::name_of_old(view, *inode, old),
         }

@@ -6,7 +6,7 @@
 use super::usage::{self, QuotaUsage};
 use super::{description, inodes};
 use crate::id::InodeId;
-use crate::meta::record::{Amount, MarkedDirectories, saturated};
+use crate::meta::record::{Amount, MarkedDirectories, UploadCharge, saturated};
 use crate::meta::state::{QUOTAS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
@@ -37,6 +37,27 @@ pub fn check_room(
     let change = QuotaUsage { used: Amount::default(), reserved: amount };
     for (directory, quota) in of_marked(view, marked)? {
         check(view, (directory, quota), QuotaUsage::read(view, directory)?, change, credit)?;
+    }
+    Ok(())
+}
+
+/// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve again what it has reserved.
+pub fn check_reservation(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+    charge: UploadCharge,
+) -> Result<(), MetadataError> {
+    let own =
+        QuotaUsage { used: Amount::default(), reserved: Amount { bytes: charge.reserved_bytes.into(), files: 0 } };
+    for (directory, quota) in of_marked(view, marked)? {
+        let all = QuotaUsage::read(view, directory)?;
+        check(
+            view,
+            (directory, quota),
+            QuotaUsage { reserved: all.reserved - own.reserved, ..all },
+            own,
+            charge.credit,
+        )?;
     }
     Ok(())
 }
@@ -87,8 +108,8 @@ fn check(
         if overuses || overbooks {
             let needed = more_used + more_reserved.max(0) - credit.of(kind);
             let [used, reserved, needed] = [used, reserved + more_reserved.min(0), needed.max(1)].map(saturated);
-            let excess =
-                QuotaExcess { directory: directory_name(view, directory)?, kind, limit, used, reserved, needed };
+            let name = directory_name(view, directory)?;
+            let excess = QuotaExcess { inode: directory, directory: name, kind, limit, used, reserved, needed };
             return Err(Refusal::QuotaExceeded(Box::new(excess)).into());
         }
     }

@@ -4,7 +4,7 @@ use crate::id::InodeId;
 use crate::limit::{INODE_RESERVATIONS_MAX, RESERVED_INODES};
 use crate::meta::record::InodeReservation;
 use crate::meta::state::{INODE_RESERVATIONS, Transaction};
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::ReserveInodes;
 use crate::refusal::Refusal;
 use std::ops::Range;
@@ -37,6 +37,12 @@ pub fn use_id(tx: &mut Transaction<'_>, asked: Option<InodeId>) -> Result<InodeI
         tx.put(INODE_RESERVATIONS, first, &record);
     }
     Ok(id)
+}
+
+/// Returns true if an id is in a reservation of `user`.
+pub fn is_of(view: &dyn StateReader, id: InodeId, user: &str) -> Result<bool, StateError> {
+    let first = InodeId(id.0 - id.0 % RESERVED_INODES);
+    Ok(INODE_RESERVATIONS.get(view, first)?.is_some_and(|record| record.user == user))
 }
 
 /// Ends all reservations. A restored state does not know which of their ids were used since it was saved.

@@ -9,6 +9,7 @@
 
 use crate::id::{Incarnation, InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
+use crate::meta::access::{grant, user};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
@@ -16,6 +17,7 @@ use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
 use crate::meta::cluster::request::RecordRequest;
+use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
 use crate::meta::cluster::{event, history, membership, request};
 use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
@@ -35,9 +37,10 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
-    AbortUpload, ChangeSettings, Commit, CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, EndSession,
-    ExchangeNames, FileInfo, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, OpenSession, Purge, Purged,
-    Quota, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes, SetClaim, SetNodeMode, SetQuota,
+    AbortUpload, AddUser, ChangeGrant, ChangeSettings, ChangedGrant, ChangedQuota, ChangedReplication, Commit,
+    CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo,
+    Home, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, OpenSession, Purge, Purged, RemoveDirectory,
+    RemoveUser, RequestKey, ReserveInodes, SetAttributes, SetClaim, SetMembership, SetNodeMode, SetQuota,
     SetReplication,
 };
 use crate::settings::ClusterSettings;
@@ -137,18 +140,24 @@ commands! {
     repeatable ReserveIds      => ReservedIds,     small_file::reserve;
     once       ReserveInodes   => Range<InodeId>,  reservation::reserve;
     once       SetNodeMode     => (),              membership::set_mode;
-    once       SetReplication  => Replication,     replication::set;
+    once       SetReplication  => ChangedReplication, replication::set;
     repeatable ConfirmPosition => bool,            history::confirm;
     repeatable DiscardChunks   => bool,            recovery::discard_unknown;
     once       RecordRequest   => (),              request::record;
+    once       CheckedRevokeKey  => bool,          revocation::revoke_key;
+    repeatable RecordRevocations => u64,           revocation::record;
     repeatable RecordEvents    => (),              event::record;
     once       SetAttributes   => ListEntry,       attribute::set;
     once       Purge           => Purged,          deleted::purge;
     once       OpenSession     => SessionId,       lifetime::open;
     repeatable EndSession      => Option<String>,  lifetime::end;
     repeatable SetClaim        => ClaimOutcome,    claim::set;
-    once       SetQuota        => Quota,           quota::set;
+    once       SetQuota        => ChangedQuota,    quota::set;
     repeatable AbortUpload     => bool,            upload::abort;
+    once       AddUser         => Option<EventPlace>, user::add;
+    once       RemoveUser      => (),              user::remove;
+    once       SetMembership   => Vec<String>,     user::set_membership;
+    once       ChangeGrant     => ChangedGrant,    grant::change;
 }
 
 /// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
@@ -173,7 +182,9 @@ impl Command {
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. }) => records.len(),
+            Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
+            Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
             _ => 1,
         };
@@ -213,6 +224,18 @@ impl fmt::Display for Command {
             },
             Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
             Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
+            Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),
+            Command::AddUser(AddUser { name, home: Some(Home { directory, quota }) }) => {
+                write!(f, "add the user {name:?} with all rights on {:?} (quota: {quota})", directory.to_string())
+            }
+            Command::RemoveUser(RemoveUser { name }) => write!(f, "remove the user {name:?}"),
+            Command::SetMembership(SetMembership { group, users, is_member }) => {
+                let (verb, preposition) = if *is_member { ("add", "to") } else { ("remove", "from") };
+                write!(f, "{verb} {users:?} {preposition} the group {group:?}")
+            }
+            Command::ChangeGrant(ChangeGrant { directory, principal, added, removed }) => {
+                write!(f, "change the grant of {principal} on {directory}: add {added}, remove {removed}")
+            }
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),
             Command::DeleteFile(request) => write!(f, "delete {:?}", request.path.to_string()),
@@ -235,6 +258,10 @@ impl fmt::Display for Command {
             }
             Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
             Command::DiscardChunks(_) => write!(f, "discard unknown chunks"),
+            Command::CheckedRevokeKey(CheckedRevokeKey { key, .. }) => write!(f, "revoke key {key}"),
+            Command::RecordRevocations(RecordRevocations { entries }) => {
+                write!(f, "record {} revocations", entries.len())
+            }
             Command::RecordRequest(_) => write!(f, "record a request"),
             Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
             Command::TakeOverUpload(request) => {

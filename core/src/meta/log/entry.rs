@@ -4,6 +4,7 @@ use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
 use crate::encoding;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
+use crate::meta::access::Access;
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{history, request};
 use crate::meta::commit::upload::CreateUpload;
@@ -75,23 +76,28 @@ impl Entry {
         Digest::of(&encoding::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
     }
 
-    /// Executes the command. With a request key, it is executed only once, and a retry returns the first result. A change
+    /// Executes the command if its caller may. With a request key, it is executed only once, and a retry returns the first result. A change
     /// that depends on locks is refused if their session has ended.
     fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !CLUSTER.contains(&tx.state, ())? {
             return Err(Refusal::Unavailable.into());
         }
         tx.request.user = self.caller.name().to_owned();
-        tx.request.is_privileged = !matches!(self.caller, Caller::Client(_));
+        tx.request.is_privileged = self.caller.is_privileged();
+        // A retry gets its result without this check: the change was allowed when it was made.
+        let run = |tx: &mut Transaction<'_>| -> Result<Outcome, MetadataError> {
+            let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
+            Ok(self.command.run(tx)?.conceal(permit))
+        };
         let outcome = match self.request {
             Some(key) => {
                 (tx.request.time, tx.request.operation) = (key.time, key.operation);
                 request::once(tx, key, |tx| {
                     key.session.map(|session| lifetime::of_user(&tx.state, session, self.caller.name())).transpose()?;
-                    self.command.run(tx)
+                    run(tx)
                 })?
             }
-            None => self.command.run(tx)?,
+            None => run(tx)?,
         };
         quota::settle(tx)?;
         // Another request has used the same id.
@@ -145,7 +151,13 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
     tx.advance(entry.time);
     request::expire(&mut tx)?;
     let unchanged = tx.clone();
-    match entry.execute(&mut tx) {
+    let conceal = |error| match error {
+        MetadataError::Refused(Refusal::QuotaExceeded(_)) => {
+            Access::of(view, &entry.caller).map_or_else(|error| error, |access| access.conceal_error(error))
+        }
+        _ => error,
+    };
+    match entry.execute(&mut tx).map_err(conceal) {
         Ok(outcome) => {
             tx.counters.history.position.changes += u64::from(tx.differs_from(&unchanged)?);
             Ok(AppliedEntry { changes: tx.into_changes(), outcome: Ok(outcome) })

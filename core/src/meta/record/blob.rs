@@ -67,7 +67,7 @@ pub struct OpenBlob {
 pub struct UploadRecord {
     /// The blob that the upload creates.
     pub blob: BlobNumber,
-    /// The name of the client that has opened or resumed the upload.
+    /// The name of the client that has opened the upload. No other user can continue or resume it.
     pub user: String,
     /// The whole name that the target had when the upload was opened.
     pub name: FileName,

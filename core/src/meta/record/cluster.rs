@@ -1,7 +1,7 @@
 //! The records of the cluster itself: its settings, storage nodes, callers and requests.
 
 use crate::checksum::Digest;
-use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, Role, StoreId};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode};
 use crate::settings::ClusterSettings;
@@ -54,6 +54,8 @@ pub struct NodeRecord {
 pub struct RequestRecord {
     /// When the request was executed, in cluster time.
     pub at: ClusterTime,
+    /// The name of its caller. Nobody else gets the result.
+    pub user: String,
     /// The encoded result of the request. See [`RequestRecord::outcome`].
     #[serde(with = "crate::encoding::bytes")]
     pub result: Vec<u8>,
@@ -106,6 +108,23 @@ pub enum Caller {
 }
 
 impl Caller {
+    /// Returns the caller with this role and name in its certificate. A node gets a name that no user can have.
+    #[must_use]
+    pub fn of(role: Role, name: &str) -> Caller {
+        match role {
+            Role::Client => Caller::Client(name.to_owned()),
+            Role::Admin => Caller::Admin(name.to_owned()),
+            Role::Metadata => Caller::Admin(format!("{role}/{name}")),
+            Role::Storage => Caller::Client(format!("{role}/{name}")),
+        }
+    }
+
+    /// Returns true if the caller passes every check of rights.
+    #[must_use]
+    pub fn is_privileged(&self) -> bool {
+        !matches!(self, Caller::Client(_))
+    }
+
     /// Returns the name of the caller, for tokens and events.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -35,6 +35,8 @@ pub struct Counters {
     pub open_uploads: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
+    /// Number of entries in the revocation list.
+    pub revocations: u64,
     /// Number of zones, racks and hosts that these nodes are in.
     pub domains: [usize; 3],
     /// Total size of the kept request results in bytes, with their keys.
@@ -109,6 +111,7 @@ impl Default for Counters {
             chunks: 0,
             open_uploads: 0,
             storage_nodes: 0,
+            revocations: 0,
             domains: [0; 3],
             request_bytes: 0,
             oldest_request: None,

@@ -7,10 +7,12 @@ use crate::location::{Domains, can_improve};
 use crate::meta::blob::group_index;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::inode::need::BlobUser;
-use crate::meta::record::BlobState;
+use crate::meta::inode::requester::Requester;
+use crate::meta::record::{BlobState, UploadRecord};
 use crate::meta::state::{BLOBS, UPLOADS};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
-use crate::model::NodeMode;
+use crate::model::{NodeMode, Right};
+use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupScan, ScanRange};
 use crate::wire::metadata::{
@@ -28,6 +30,7 @@ const CURSOR_BYTES_MAX: usize = 64;
 /// [`Refusal::Malformed`] for an impossible cursor. Also fails if the state cannot be read.
 pub fn count_copies(
     view: &dyn StateReader,
+    requester: &Requester,
     request: CountCopies,
     live: &BTreeMap<NodeId, (NodeMode, Domains)>,
 ) -> Result<CountedCopies, MetadataError> {
@@ -46,7 +49,7 @@ pub fn count_copies(
         passed += places[passed..].iter().take_while(|(number, _)| *number != blob[0].blob).count();
         let totals = count(blob, without, live);
         if totals.under_replicated > 0 || totals.misplaced > 0 {
-            let files = at_risk(view, &blob[0], totals)?;
+            let files = at_risk(view, requester, &blob[0], totals)?;
             if !room.take(files.iter().map(|file| file.name.as_bytes().len()).sum()) {
                 // The names are very long. The next page begins with this blob.
                 page.next = group_index::scan_groups(view, &scan, passed)?.1;
@@ -64,12 +67,16 @@ pub fn count_copies(
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn degraded_files(view: &dyn StateReader, degraded: &DegradedBlobs) -> Result<DegradedFiles, StateError> {
+pub fn degraded_files(
+    view: &dyn StateReader,
+    requester: &Requester,
+    degraded: &DegradedBlobs,
+) -> Result<DegradedFiles, StateError> {
     let (mut files, mut room) = (Vec::<DegradedFile>::new(), PageBudget::new(u32::MAX));
     for (place, lacking) in &degraded.blobs {
         let groups = group_facts::group_facts(view, &[*place])?;
         let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else { continue };
-        for FileAtRisk { name, kind, copies, .. } in at_risk(view, group, ChunkTotals::default())? {
+        for FileAtRisk { name, kind, copies, .. } in at_risk(view, requester, group, ChunkTotals::default())? {
             // A file can consist of several blobs.
             if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name) {
                 file.lacking += *lacking;
@@ -115,20 +122,32 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
 
 /// Returns up to [`NAMES_PER_CONTENT_MAX`] files with a name that use the blob of a group. If there are none, returns the upload,
 /// or one user in the trash.
-fn at_risk(view: &dyn StateReader, group: &GroupFacts, totals: ChunkTotals) -> Result<Vec<FileAtRisk>, StateError> {
+fn at_risk(
+    view: &dyn StateReader,
+    requester: &Requester,
+    group: &GroupFacts,
+    totals: ChunkTotals,
+) -> Result<Vec<FileAtRisk>, StateError> {
     let (record, mut files) = (BLOBS.referred(view, group.blob)?, Vec::new());
     if let BlobState::Open(open) = &record.state {
-        let name = UPLOADS.referred(view, open.nonce)?.name;
+        let UploadRecord { name, marked, .. } = UPLOADS.referred(view, open.nonce)?;
+        let is_shown = requester.below(view, &marked)?.has(Right::List);
+        let name = if is_shown { name } else { FileName::of_upload(group.blob) };
         return Ok(vec![FileAtRisk { name, kind: FileKind::Upload, copies: group.replication, totals }]);
     }
     let mut users = BlobUsers::of(group.blob, &record);
     while let Some(user) = users.next(view)?.filter(|_| files.len() < NAMES_PER_CONTENT_MAX) {
         let user = BlobUser::read(view, user)?;
         if user.trash().is_none() {
-            files.push(FileAtRisk { name: user.name(view)?, kind: FileKind::Named, copies: user.copies(), totals });
+            files.push(FileAtRisk {
+                name: user.name(view, requester)?,
+                kind: FileKind::Named,
+                copies: user.copies(),
+                totals,
+            });
         } else if group.purpose != FileStatus::Visible {
             return Ok(vec![FileAtRisk {
-                name: user.name(view)?,
+                name: user.name(view, requester)?,
                 kind: FileKind::Removed,
                 copies: group.replication,
                 totals,

@@ -22,7 +22,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
     let mut record = lifetime::of_user(&tx.state, session, &tx.request.user)?;
     let mut claims = tx.get(CLAIMS, inode)?.unwrap_or_default();
     let file = inodes::usable(&tx.state, Some(tx.counters.time), inode)?;
-    if file.as_ref().is_some_and(|file| file.directory().is_some()) {
+    if locks.is_some() && file.as_ref().is_some_and(|file| file.directory().is_some()) {
         return Err(Refusal::NotRegularFile.into());
     }
     let mut is_granted = claims.0.get(&session) == locks.as_ref();

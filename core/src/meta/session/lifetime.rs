@@ -5,7 +5,7 @@ use crate::limit::{CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SE
 use crate::meta::cluster::query;
 use crate::meta::inode::hold;
 use crate::meta::record::SessionRecord;
-use crate::meta::state::{CLAIMED_BY, SESSIONS, Transaction};
+use crate::meta::state::{CLAIMED_BY, SESSION_COUNTS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{EndSession, OpenSession};
 use crate::refusal::Refusal;
@@ -13,14 +13,18 @@ use crate::wire::metadata::{ListSessions, SessionInfo};
 use std::time::Duration;
 
 pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId, MetadataError> {
+    let own = tx.get(SESSION_COUNTS, tx.request.user.clone())?.unwrap_or(0);
+    // One user must not take the sessions of all others.
+    let kept_free = if tx.request.is_privileged { 0 } else { own };
     if request.label.len() > SESSION_LABEL_BYTES_MAX {
         return Err(Refusal::Malformed.into());
-    } else if tx.counters.sessions >= SESSIONS_MAX {
+    } else if tx.counters.sessions + kept_free >= SESSIONS_MAX {
         return Err(Refusal::TooManyLocks.into());
     }
     let (id, user, label) = (tx.counters.next_session, tx.request.user.clone(), request.label.clone());
     tx.counters.next_session.0 += 1;
     tx.counters.sessions += 1;
+    tx.put(SESSION_COUNTS, user.clone(), &(own + 1));
     tx.put(SESSIONS, id, &SessionRecord { user, label, opened: tx.request.time, files: 0, slots: [0; SESSION_SLOTS] });
     Ok(id)
 }
@@ -44,6 +48,11 @@ fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataEr
     let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
     for (_, inode) in files.keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
         hold::release(tx, session, inode)?;
+    }
+    let user = SESSIONS.referred(&tx.state, session)?.user;
+    match SESSION_COUNTS.referred(&tx.state, user.clone())? {
+        ..=1 => tx.delete(SESSION_COUNTS, user),
+        count => tx.put(SESSION_COUNTS, user, &(count - 1)),
     }
     tx.delete(SESSIONS, session);
     tx.counters.sessions -= 1;
@@ -78,13 +87,19 @@ fn lease(view: &dyn StateReader) -> Result<Duration, StateError> {
     Ok(Duration::from_millis(settings.session_lease_ms))
 }
 
-/// Returns one page of the sessions.
+/// Returns one page of the sessions of a user, or of all users.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn list_sessions(view: &dyn StateReader, request: &ListSessions) -> Result<Vec<SessionInfo>, StateError> {
+pub fn list_sessions(
+    view: &dyn StateReader,
+    user: Option<&str>,
+    request: &ListSessions,
+) -> Result<Vec<SessionInfo>, StateError> {
     let mut room = PageBudget::new(u32::MAX);
-    let rows = SESSIONS.range(..).after_key(request.after).rows(view, LIST_PAGE_MAX)?.into_iter();
+    let read = if user.is_some() { SESSIONS_MAX as usize } else { LIST_PAGE_MAX };
+    let rows = SESSIONS.range(..).after_key(request.after).rows(view, read)?.into_iter();
+    let rows = rows.filter(|(_, session)| user.is_none_or(|user| session.user == user));
     let info = |(id, SessionRecord { user, label, opened, files, .. })| SessionInfo { id, user, label, opened, files };
     Ok(rows.map(info).take_while(|info| room.take(info.user.len() + info.label.len())).collect())
 }

@@ -5,12 +5,12 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
-    BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters, EntryTarget, ExtentRecord,
-    FileClaims, FreedBlob, GroupRecord, InodeRecord, InodeReservation, NodeRecord, OldVersion, ReceiptRecord,
-    RequestRecord, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
+    BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters, DirectoryGrants, EntryTarget,
+    ExtentRecord, FileClaims, FreedBlob, GroupRecord, InodeRecord, InodeReservation, NodeRecord, OldVersion,
+    ReceiptRecord, RequestRecord, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
-use crate::model::{Event, Quota};
+use crate::model::{Event, Principal, Quota, Revoked, Rights};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
@@ -76,6 +76,10 @@ tables! {
     0x08 REQUEST_ORDER: Queue<RequestId> => RequestOrder;
     /// The latest decisions of the leader and of operators.
     0x09 EVENTS: Queue<Event> => Event;
+    /// The revocation list, numbered from zero without gaps.
+    0x0A REVOCATIONS: Table<u64, Revoked> => Revocation;
+    /// The entries of that list, to look them up.
+    0x0B REVOKED: Table<Revoked, ()> => Revoked;
 
     /// The names in each directory. That of a directory ends with a slash, so that a depth-first walk finds files in the
     /// bytewise order of their whole names: `a!`, then `a/b`, then `a0`.
@@ -148,6 +152,15 @@ tables! {
     0x55 EXCESS_TRASH: Table<InodeId, ()> => ExcessTrash;
     /// For each user, the bytes that open uploads have storage nodes for and have not reported.
     0x56 UNREPORTED: Table<NameBytes, u64> => Unreported;
+
+    /// The users that were added, by name.
+    0x60 USERS: Table<String, UserRecord> => User;
+    /// The grants on each directory that has any.
+    0x61 GRANTS: Table<InodeId, DirectoryGrants> => Grants;
+    /// The same grants, by user or group.
+    0x62 GRANTED_TO: Table<(Principal, InodeId), Rights> => GrantedTo;
+    /// The number of sessions of each user that has any.
+    0x63 SESSION_COUNTS: Table<String, u64> => SessionCount;
 }
 
 macro_rules! versions {
@@ -165,7 +178,8 @@ versions! {
     ChargeRecord: 1;
     ClusterRecord: 1;
     ClusterTime: 1;
-    Counters: 1;
+    Counters: 2;
+    DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
@@ -178,13 +192,16 @@ versions! {
     Quota: 1;
     ReceiptRecord: 1;
     RequestId: 1;
-    RequestRecord: 1;
+    RequestRecord: 2;
+    Revoked: 1;
+    Rights: 1;
     SessionRecord: 1;
     TokenSecret: 1;
     TrashKey: 1;
     TrashRecord: 2;
     TreeUsage: 1;
     UploadRecord: 2;
+    UserRecord: 1;
     Vec<BlobNumber>: 1;
     u64: 1;
 }

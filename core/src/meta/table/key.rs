@@ -1,6 +1,7 @@
 //! The parts of keys. Encoded keys have the same order as their values.
 
-use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
+use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
+use crate::model::Revoked;
 use crate::name::NameBytes;
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
@@ -64,6 +65,25 @@ impl Key for NameBytes {
     }
 }
 
+impl Key for Revoked {
+    fn write(&self, key: &mut Vec<u8>) {
+        match self {
+            Revoked::User(name) => (0_u64, NameBytes::from(name.as_bytes())).write(key),
+            Revoked::Key(id) => (1_u64, u128::from_be_bytes(id.0)).write(key),
+            Revoked::Member(node) => (2_u64, *node).write(key),
+        }
+    }
+
+    fn read(key: &mut &[u8]) -> Option<Revoked> {
+        match u64::read(key)? {
+            0 => String::from_utf8(NameBytes::read(key)?.to_vec()).ok().map(Revoked::User),
+            1 => Some(Revoked::Key(KeyId(u128::read(key)?.to_be_bytes()))),
+            2 => NodeId::read(key).map(Revoked::Member),
+            _ => None,
+        }
+    }
+}
+
 /// Implements [`Key`] for a type that is stored as another one.
 macro_rules! stored_as {
     ($($own:ty: $stored:ty, $to:expr, $from:expr;)+) => {$(
@@ -92,6 +112,7 @@ ids!(CommitNumber(u64), RequestId(u128), SessionId(u64), UploadNonce(u128));
 
 stored_as! {
     u32: u64, |number| (*number).into(), |number| number.try_into().ok();
+    String: NameBytes, |text| text.into(), |bytes| String::from_utf8(bytes.to_vec()).ok();
     bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);
     Reverse<u64>: u64, |number| !number.0, |number| Some(Reverse(!number));
     Reverse<InodeId>: u64, |inode| !inode.0.0, |number| Some(Reverse(InodeId(!number)));

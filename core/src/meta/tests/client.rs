@@ -295,7 +295,7 @@ impl Machine {
         let (mut files, mut after) = (Vec::new(), None);
         loop {
             let request = ListDeleted { prefix: prefix.into(), whole_name: false, after, limit };
-            let page = list_deleted(&self.state, ClusterTime(self.now), &request).unwrap();
+            let page = self.access().list_deleted(ClusterTime(self.now), &request).unwrap();
             assert!(page.files.len() <= limit as usize);
             files.extend(page.files);
             after = page.next;

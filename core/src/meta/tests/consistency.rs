@@ -1,5 +1,7 @@
 //! Checks that all tables and counters of a state agree with each other. It reads only the decoded rows.
 
+mod access;
+mod usage;
 mod version;
 
 use super::super::inspect::*;
@@ -40,6 +42,9 @@ struct Tables {
     sessions: BTreeMap<SessionId, SessionRecord>,
     claims: BTreeMap<InodeId, FileClaims>,
     claimed_by: BTreeSet<(SessionId, InodeId)>,
+    sums: usage::Sums,
+    quotas: BTreeMap<InodeId, Quota>,
+    first_trash: BTreeMap<InodeId, u64>,
 }
 
 /// Panics unless the state is consistent.
@@ -51,7 +56,9 @@ pub fn check(state: &Memory) {
     tables.check_versions();
     tables.check_blobs();
     tables.check_totals();
+    tables.check_usage();
     tables.check_sessions();
+    access::check(state);
     tables.check_requests(state);
     assert_eq!(unindexed_groups(state, &tables.groups).unwrap(), []);
 }
@@ -94,6 +101,16 @@ impl Tables {
                 StateRecord::Session(id, record) => all.sessions.extend([(id, record)]),
                 StateRecord::Claims(inode, claims) => all.claims.extend([(inode, claims)]),
                 StateRecord::ClaimedBy(key, ()) => all.claimed_by.extend([key]),
+                StateRecord::Usage(directory, usage) => all.sums.trees.extend([(directory, usage)]),
+                StateRecord::Subdirectory(key, ()) => all.sums.subdirectories.extend([key]),
+                StateRecord::Quota(directory, quota) => all.quotas.extend([(directory, quota)]),
+                StateRecord::Charge(directory, record) => {
+                    all.sums.charges.insert(directory, record.charges);
+                    all.first_trash.insert(directory, record.first_trash);
+                }
+                StateRecord::TrashBelow(key, item) => all.sums.trash_below.extend([(key, item)]),
+                StateRecord::ExcessTrash(directory, ()) => all.sums.excess_trash.extend([directory]),
+                StateRecord::Unreported(user, bytes) => all.sums.unreported.extend([(user.to_string(), bytes)]),
                 StateRecord::RequestOrder(number, request) => all.request_order.push((number, request)),
                 _ => {}
             }

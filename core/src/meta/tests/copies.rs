@@ -57,7 +57,7 @@ fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
     let mut request = CountCopies { without: None, after: None };
     let (mut named, mut chunks) = (0, 0);
     loop {
-        let page = count_copies(&machine.state, request, &std::collections::BTreeMap::new()).unwrap();
+        let page = machine.access().count_copies(request, &std::collections::BTreeMap::new()).unwrap();
         assert!(crate::wire::encode(&page).len() < MESSAGE_BYTES_MAX);
         named += page.files.len();
         chunks += page.totals.chunks as usize;

@@ -63,6 +63,7 @@ fn a_reserved_id_can_be_used_once_and_only_by_its_client() {
     for id in [InodeId::ROOT, file.inode, InodeId(ids.start.0 - 1), ids.end, InodeId(u64::MAX)] {
         assert_eq!(create_as(&mut machine, "b", id), Err(Refusal::InodeNotReserved), "{id}");
     }
+    machine.grant("/", access::user("stranger"), "all").unwrap();
     machine.user = "stranger";
     assert_eq!(create_as(&mut machine, "b", ids.start), Err(Refusal::InodeNotReserved));
     machine.user = "client";

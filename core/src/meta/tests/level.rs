@@ -103,7 +103,7 @@ fn uploads(
     limit: u32,
 ) -> (Vec<(String, u64)>, bool) {
     let after = after.map(|(text, blob)| (name(text), blob));
-    let page = list_uploads(&machine.state, &ListUploads { prefix: prefix.into(), after, limit }).unwrap();
+    let page = machine.access().list_uploads(&ListUploads { prefix: prefix.into(), after, limit }).unwrap();
     (page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(), page.more)
 }
 
@@ -133,7 +133,7 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
         size_hint: Some(99),
         idle_ms: 4_000,
     };
-    assert_eq!(list_uploads(&machine.state, &page).unwrap().uploads, [expected]);
+    assert_eq!(machine.access().list_uploads(&page).unwrap().uploads, [expected]);
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine.commit(finished(blob, 1, u64::from(CHUNK), reports)).unwrap();
     assert_eq!(uploads(&machine, "b/c", None, 1), (all[2..3].to_vec(), true));

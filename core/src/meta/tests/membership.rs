@@ -103,7 +103,7 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
 }
 
 #[test]
-fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
+fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_activated() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
     let holds = |machine: &Machine| machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1));
@@ -114,6 +114,8 @@ fn a_removed_node_has_no_copies_and_no_key_and_its_number_can_be_used_again() {
     assert_eq!((after.iter().count(), holds(&machine)), (3, false));
     assert_ne!(after.key(NodeId(1)), before.key(NodeId(1)));
     assert_eq!(machine.register(1, 77, before.get(NodeId(1)).unwrap().store.0), Err(Refusal::NodeRemoved));
+    assert_eq!(machine.register(1, 77, 77), Err(Refusal::NodeRemoved), "an empty directory does not help");
+    set_mode(&mut machine, 2, 1, NodeMode::Active).unwrap();
     machine.register(1, 77, 77).unwrap();
     assert_eq!((counters(&machine.state).unwrap().storage_nodes, holds(&machine)), (4, false));
 }

@@ -1,5 +1,6 @@
 //! Runs random histories, and checks that the state machine and a simple model agree, however entries are batched.
 
+mod quota;
 mod request;
 mod step;
 

@@ -19,7 +19,7 @@ fn locate_from(machine: &Machine, blob: BlobNumber, nonce: u128, first: u32) -> 
 
 fn nothing_is_resumed(machine: &mut Machine, request: TakeOverUpload, expected: FoundUpload) {
     let before = machine.state.pairs.clone();
-    assert_eq!(resumption_state(&machine.state, &request).unwrap(), Some(expected.clone()));
+    assert_eq!(machine.access().resumption_state(&request).unwrap(), Some(expected.clone()));
     assert_eq!(machine.apply(request).unwrap(), expected);
     assert_eq!(machine.state.pairs, before);
 }
@@ -31,7 +31,7 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
     let reports = vec![report(0, 1, (0..16).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
     machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 1, 1) }, &[1, 2, 3]).unwrap();
     let request = resume_request(2, "a", SIZE);
-    assert_eq!(resumption_state(&machine.state, &request).unwrap(), None);
+    assert_eq!(machine.access().resumption_state(&request).unwrap(), None);
     let taken = FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
     assert_eq!(machine.apply(request.clone()).unwrap(), taken);
     // A repetition returns the same result and changes nothing.
@@ -142,7 +142,7 @@ fn an_upload_that_is_no_longer_listed_can_be_committed() {
         machine.open_over(100 + nonce, "a");
     }
     let request = ListUploads { prefix: "".into(), after: None, limit: 1000 };
-    let listed = |machine: &Machine| list_uploads(&machine.state, &request).unwrap().uploads;
+    let listed = |machine: &Machine| machine.access().list_uploads(&request).unwrap().uploads;
     assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
     assert!(listed(&machine).iter().all(|upload| upload.blob != oldest));
     let info = machine.commit(finished(oldest, 1, 0, vec![])).unwrap();

@@ -29,7 +29,7 @@ fn a_path_follows_its_directory_when_that_is_moved() {
     machine
         .create(CreateBlob { target: UploadTarget::Create(inside(start, "b")), ..create_request(1, "b") }, &[1, 2])
         .unwrap();
-    let uploads = list_uploads(&machine.state, &ListUploads { prefix: "".into(), after: None, limit: 9 });
+    let uploads = machine.access().list_uploads(&ListUploads { prefix: "".into(), after: None, limit: 9 });
     assert_eq!(uploads.unwrap().uploads[0].name, name("trash/b"));
 }
 

@@ -17,7 +17,7 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     machine.remove("a/bc");
     machine.now += 400;
     let request = ListDeleted { prefix: "a/b".into(), whole_name: true, after: None, limit: 9 };
-    let page = list_deleted(&machine.state, ClusterTime(machine.now), &request).unwrap();
+    let page = machine.access().list_deleted(ClusterTime(machine.now), &request).unwrap();
     let (operation, reason, left_ms) = (OperationId(7), RemovalReason::Deleted, delete_grace_ms() - 400);
     assert_eq!(page.files, [DeletedFile { entry, operation, number: 0, reason, removed_ms: 400, left_ms }]);
     let restored = FileInfo { changed: file_time(1_400), ..file.clone() };

@@ -1,7 +1,8 @@
 //! Lists and purges what is in the trash, by its names.
 
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX};
+use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
+use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{description, inodes, trash, usage};
 use crate::meta::record::{
@@ -12,7 +13,7 @@ use crate::meta::state::{
     CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, QUOTAS, REMOVED, TRASH, TRASH_BELOW, Transaction,
 };
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
-use crate::model::{ListEntry, Purge, Purged};
+use crate::model::{ListEntry, Purge, Purged, Right};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, whole_milliseconds};
@@ -47,9 +48,11 @@ impl<'p> RemovedNames<'p> {
     }
 }
 
-/// Returns one page of what can be restored at the cluster time `now`.
+/// Returns one page of what can be restored at the cluster time `now`, and what `requester` may see. A page never ends at
+/// another item, because its position has the name.
 pub fn list_deleted(
     view: &dyn StateReader,
+    requester: &Requester,
     now: ClusterTime,
     request: &ListDeleted,
 ) -> Result<DeletedPage, StateError> {
@@ -65,6 +68,9 @@ pub fn list_deleted(
         // Earlier removals of the same name have expired too.
         if request.whole_name && grace.is_over(key) {
             break;
+        }
+        if !requester.is_privileged && !requester.sees(view, &TRASH.referred(view, key)?)? {
+            continue;
         }
         let found = if grace.is_over(key) { None } else { restorable(view, key, &grace)? };
         let has_room = if let Some(found) = &found {
@@ -103,14 +109,24 @@ fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Re
     Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms }))
 }
 
-/// Ends the grace period of some of the items with these names.
+/// Ends the grace period of some of the items with these names. Passes over those that the caller may not manage.
 pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, MetadataError> {
     if request.prefix.len() > NAME_BYTES_MAX + 1 {
         return Err(Refusal::Malformed.into());
     }
     let (mut purged, mut room) = (Purged::default(), FREED_VERSIONS_PER_ENTRY_MAX);
     let (mut names, mut keys) = (RemovedNames::new(&request.prefix, request.whole_name, None), Vec::new());
+    let (requester, mut passed) = (Requester::of(tx)?, 0);
     while let Some((_, key)) = names.next(&tx.state)? {
+        if !requester.is_privileged
+            && !requester.below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?.has(Right::Manage)
+        {
+            passed += 1;
+            if passed > PURGE_PASSED_MAX {
+                return Err(requester.lacks(Right::Manage, request.prefix.clone()).into());
+            }
+            continue;
+        }
         purged.more = keys.len() == FREED_VERSIONS_PER_ENTRY_MAX;
         if purged.more {
             break;

@@ -134,6 +134,21 @@ pub fn resolve(
     }
 }
 
+/// Returns the directory that `target` has been resolved to, or else the one that has this name of the file. Fails with
+/// [`Refusal::NotFound`] for a file without a name.
+pub fn nearest_directory(
+    view: &dyn StateReader,
+    target: &FileTarget,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<InodeId, MetadataError> {
+    Ok(match target {
+        _ if record.directory().is_some() => id,
+        FileTarget::Path(path) => existing(view, path, None)?.0.directory,
+        _ => record.first_link().ok_or(Refusal::NotFound)?.directory,
+    })
+}
+
 /// Calls `visit` for a directory and for each one above it, until it returns a value.
 pub fn find_above<T>(
     view: &dyn StateReader,

@@ -8,12 +8,12 @@ use crate::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::meta::blob::uses;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
-use crate::meta::inode::inodes;
 use crate::meta::inode::need::BlobUser;
+use crate::meta::inode::{description, inodes};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{FileTarget, Replication, SetReplication};
+use crate::model::{ChangedReplication, EventPlace, FileTarget, Replication, SetReplication};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
@@ -58,13 +58,10 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
 }
 
 /// Changes the number of copies of a file or directory. Repair then makes or deletes copies.
-pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replication, MetadataError> {
+pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<ChangedReplication, MetadataError> {
     let (id, _, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
-    let directory = match &request.target {
-        _ if record.directory().is_some() => id,
-        FileTarget::Path(path) => path::existing(&tx.state, path, None)?.0.directory,
-        _ => record.first_link().ok_or(Refusal::NotFound)?.directory,
-    };
+    let directory = path::nearest_directory(&tx.state, &request.target, id, &record)?;
+    let before = of_inode(&tx.state, id, &record)?.copies;
     let asked = Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
     match &mut record.body {
         InodeBody::File(_, redundancy) => *redundancy = asked,
@@ -81,7 +78,8 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Replica
             adjust(tx, blob, (id, asked), &mut room)?;
         }
     }
-    of_inode(&tx.state, id, &record)
+    let place = EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?);
+    Ok(ChangedReplication { place, before, after: of_inode(&tx.state, id, &record)? })
 }
 
 /// Returns the blobs that a version uses, unless one log entry cannot change so many.

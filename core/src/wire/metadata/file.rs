@@ -1,6 +1,6 @@
 //! Requests about files.
 
-use super::{FileTarget, ListEntry};
+use super::{FileTarget, ListEntry, Rights};
 use crate::checksum::Digest;
 use crate::id::{BlobId, BlobNumber, Epoch, GroupIndex, InodeId, NodeId, Revision};
 use crate::mask::ChunkMask;
@@ -149,6 +149,8 @@ pub struct OpenEntry {
 pub struct OpenedEntry {
     /// The file or directory, if there is one.
     pub entry: Option<ListEntry>,
-    /// The locations of all chunks of a file. Empty if the file has extents or more than one group.
+    /// The rights of the caller, as in [`FoundEntry`](super::FoundEntry).
+    pub rights: Rights,
+    /// The locations of all chunks of a file. Empty if it has extents or more than one group, or if the caller may not read it.
     pub locations: GroupPage,
 }

@@ -1,5 +1,6 @@
 //! Requests of clients that another metadata node forwards to the leader.
 
+use crate::id::KeyId;
 use crate::wire::{self, Request};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub struct ServeForwarded {
     pub client: String,
     /// True if the client's certificate has the role `admin`.
     pub is_admin: bool,
+    /// The key in the client's certificate.
+    pub key: KeyId,
     /// The request of the client.
     pub request: ForwardRequest,
 }

@@ -1,6 +1,6 @@
 //! Requests that list files, directories, or open uploads.
 
-use super::{FileTarget, ListEntry, RemovalReason};
+use super::{FileTarget, ListEntry, RemovalReason, Rights};
 use crate::id::{BlobNumber, InodeId, OperationId};
 use crate::name::{FileName, NameBytes};
 use crate::unit::ChunkSize;
@@ -37,6 +37,15 @@ pub struct ListLevel {
 pub struct FindEntry {
     /// What to find.
     pub target: FileTarget,
+}
+
+/// The reply to [`FindEntry`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundEntry {
+    /// The file or directory, if there is one.
+    pub entry: Option<ListEntry>,
+    /// The rights of the caller on it. For a name that does not exist, those that it would have.
+    pub rights: Rights,
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].

@@ -11,7 +11,7 @@ use dfs_core::wire::metadata::{
 use futures_util::future::try_join_all;
 
 fn client(cluster: &TestCluster) -> Client {
-    let identity = cluster.identity(Role::Client, "writer");
+    let identity = cluster.identity(Role::Admin, "writer");
     Client::new(&cluster.world, identity, [cluster.metadata], ClientSettings::default()).unwrap()
 }
 

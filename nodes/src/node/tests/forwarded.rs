@@ -1,7 +1,8 @@
 //! Requests that a metadata node forwards to the leader for a client.
 
 use super::*;
-use dfs_core::wire::metadata::{EntryPage, ForwardRequest, ListFiles, ServeForwarded};
+use dfs_core::id::KeyId;
+use dfs_core::wire::metadata::{EntryPage, ForwardRequest, ListFiles, Right, ServeForwarded};
 
 impl TestCluster {
     /// Sends a request for files to the leader, directly or forwarded, with a certificate of this role and name.
@@ -15,7 +16,12 @@ impl TestCluster {
 }
 
 fn for_client<R: Request>(request: &R) -> ServeForwarded {
-    ServeForwarded { client: "alice".to_owned(), is_admin: false, request: ForwardRequest::new(request) }
+    ServeForwarded {
+        client: "alice".to_owned(),
+        is_admin: false,
+        key: KeyId([7; 16]),
+        request: ForwardRequest::new(request),
+    }
 }
 
 #[tokio::test]
@@ -26,6 +32,9 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let list = ListFiles { prefix: "".into(), after: None, limit: 1 };
 
     let listed = cluster.list_as(follower, &for_client(&list)).await;
+    let denied = Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
+    assert_eq!(listed, Err(CallError::Refused(denied)), "the rights of the client apply");
+    let listed = cluster.list_as(follower, &ServeForwarded { is_admin: true, ..for_client(&list) }).await;
     assert!(listed.unwrap().entries.is_empty());
     let refused = Err(CallError::Refused(Refusal::NotPermitted));
     assert_eq!(cluster.list_as(client, &for_client(&list)).await, refused);

@@ -7,7 +7,8 @@ use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{
     BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget, ExtentRecord, ExtentTotals,
     GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion, OpenBlob, REQUEST_QUEUE, RequestRecord,
-    Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord, UploadRecord, VersionId, VersionLayout, VersionRecord,
+    Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord, TreeUsage, UploadRecord, VersionId, VersionLayout,
+    VersionRecord,
 };
 use dfs_core::name::FileName;
 use dfs_core::quorum::Redundancy;
@@ -68,6 +69,9 @@ fn add_tree(state: &mut StateTables) {
     state.inodes.insert(InodeId::ROOT, directory(InodePlace::Root, root));
     state.inodes.insert(DIRECTORY, directory(linked(InodeId::ROOT, "d"), one));
     state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), version(3, Some((1, 100)))));
+    let file = TreeUsage { files: 1, bytes: 100, stored_bytes: 100, ..TreeUsage::default() };
+    state.usage.extend([(DIRECTORY, file), (InodeId::ROOT, TreeUsage { directories: 1, ..file })]);
+    state.subdirectories.insert((InodeId::ROOT, DIRECTORY));
     state.directory_entries.insert((InodeId::ROOT, "d".into()), DIRECTORY);
     state.file_entries.insert((DIRECTORY, "a".into()), FILE);
 }
@@ -106,6 +110,7 @@ fn add_blobs(state: &mut StateTables) {
     };
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
+    state.unreported.insert("".into(), 16 * u64::from(blob(BlobState::Freed).chunk_size.bytes()));
     state.open_uploads.insert("b".into(), vec![number]);
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
 }
@@ -252,5 +257,5 @@ pub fn committed(inode: InodeId, commit: u64) -> Outcome {
 }
 
 pub fn reply(at: u64, outcome: &Outcome) -> RequestRecord {
-    RequestRecord { at: ClusterTime(at), result: wire::encode(outcome) }
+    RequestRecord { at: ClusterTime(at), user: String::new(), result: wire::encode(outcome) }
 }

@@ -40,7 +40,7 @@ const REMOVE_EXAMPLES: &str = "\
 Example:
   dfs-cli nodes remove storage-4
 
-The node must be dead or drained. Its disk is not changed, and `dfs-cli nodes activate` takes it back.";
+The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed.";
 
 const ACTIVATE_EXAMPLES: &str = "\
 Example:

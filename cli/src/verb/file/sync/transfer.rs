@@ -144,7 +144,10 @@ impl<'a> FileTransfers<'a> {
                 let name = to.name(path)?;
                 match to.tree.link(inode, name.clone(), true).await {
                     Ok(_) => Ok(true),
-                    Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::TooManyLinks)) => Ok(false),
+                    Err(
+                        ClientError::NotFound { .. }
+                        | ClientError::Refused(Refusal::TooManyLinks | Refusal::CrossesMark),
+                    ) => Ok(false),
                     Err(error) => Err(explain(error, &name)),
                 }
             }

@@ -293,7 +293,9 @@ impl TreeUpload<'_> {
         }
         match self.client.tree().link(file.inode, name.clone(), replaces).await {
             Ok(_) => Ok(Some(TransferOutcome::Linked)),
-            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::TooManyLinks)) => Ok(None),
+            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::TooManyLinks | Refusal::CrossesMark)) => {
+                Ok(None)
+            }
             Err(error) => Err(explain(error, name)),
         }
     }

@@ -7,9 +7,7 @@ use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime::{THREADS_MAX, block_on_with};
 use crate::lab::launcher::follow_faults;
-use crate::local::certificate::{authority_warning, expiry_warning, refuse_exposed_key};
 use crate::view::logging::Repeats;
-use dfs_client::{Identity, World};
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_nodes::fault::FaultSwitch;
@@ -24,9 +22,6 @@ use tokio::time::{sleep, timeout};
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
-
-/// How often a node reads its certificate again.
-const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {
@@ -59,8 +54,6 @@ pub fn run(
         let _faults =
             fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
         let _reporting = scope.spawn(repeats.report()).owned();
-        let renewing = follow_certificate(environment.world.clone(), environment.identity.clone(), settings.clone());
-        let _renewing = scope.spawn(renewing).owned();
         let node = scope.enter(dfs_nodes::start(settings, environment)).await;
         let node = node.map_err(|error| match error {
             StartError::Empty => Failure::new(Exit::LocalFile, error).hint(
@@ -123,31 +116,4 @@ pub fn unusable(error: EnvironmentError) -> Failure {
         EnvironmentError::Metrics { .. } => Exit::Failure,
     };
     Failure::new(exit, error)
-}
-
-/// Uses a renewed certificate as soon as its files are complete, and warns while the present one or the authority expires soon.
-async fn follow_certificate(world: World, identity: Identity, settings: NodeSettings) {
-    loop {
-        let now = world.wall_clock.now();
-        let own = expiry_warning(&settings.name(), identity.expires(), now);
-        for warning in own.into_iter().chain(authority_warning(identity.authority_expires(), now)) {
-            tracing::warn!("{warning}");
-        }
-        sleep(CERTIFICATE_INTERVAL).await;
-        let NodeSettings { ca, certificate, key, .. } = settings.clone();
-        let (identity, now) = (identity.clone(), world.wall_clock.now());
-        let load = move || {
-            refuse_exposed_key(&key).map_err(|failure| failure.message)?;
-            Identity::load(&ca, &certificate, &key)
-                .and_then(|renewed| identity.renew(&renewed, now))
-                .map_err(|error| error.to_string())
-        };
-        match world.scope.blocking(load).await {
-            Ok(Ok(true)) => {
-                tracing::info!("using the renewed certificate")
-            }
-            Ok(Err(reason)) => tracing::warn!("keeping the present certificate: {reason}"),
-            _ => {}
-        }
-    }
 }

@@ -1,0 +1,21 @@
+//! Serves backups of the metadata. A backup has every name, so only admins and the chosen storage nodes get one.
+
+use super::NamespaceArguments;
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
+use dfs_transport::identity::PeerIdentity;
+
+impl NamespaceArguments {
+    pub(super) async fn read_backup(&self, request: ReadBackup, sender: PeerIdentity) -> Result<BackupPage, Refusal> {
+        // Only the leader knows its choice.
+        self.raft.check_leadership()?;
+        if let (Role::Storage, Some(node)) = (sender.role, sender.node()) {
+            let is_registered = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode != NodeMode::Removed);
+            if !is_registered || !self.backups.is_chosen(node) {
+                return Err(Refusal::NotPermitted);
+            }
+        }
+        self.raft.read_backup(request.position).await
+    }
+}

@@ -1,0 +1,29 @@
+//! Serves the requests that add to the revocation list.
+
+use super::NamespaceArguments;
+use dfs_core::id::{KeyId, NodeId};
+use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Decision, Once, RevokeKey, Revoked};
+
+impl NamespaceArguments {
+    /// Revokes a key. `sender` is the key of the client.
+    pub(super) async fn revoke_key(
+        &self,
+        request: Once<RevokeKey>,
+        client: &Caller,
+        sender: KeyId,
+    ) -> Result<bool, Refusal> {
+        let key = request.request.key;
+        let decisions =
+            move |by, is_new: &bool| is_new.then_some(Decision::KeyRevoked { by, key }).into_iter().collect();
+        self.record(client, request.key.of(CheckedRevokeKey { key, sender }), decisions).await
+    }
+
+    /// Removes a metadata node, and bars its number. The entry comes first: it has no effect while the node is a member,
+    /// and a failure between the two steps must not leave a removed node with its rights.
+    pub(super) async fn bar_and_remove(&self, node: NodeId) -> Result<(), Refusal> {
+        self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await?;
+        self.raft.remove_member(node).await
+    }
+}

@@ -1,0 +1,79 @@
+//! Serves requests about quotas and space that need more than one read of the metadata.
+
+use super::{NamespaceArguments, overview};
+use dfs_core::limit::CHUNK_BYTES_DEFAULT;
+use dfs_core::liveness::NodeStatus;
+use dfs_core::location::Domains;
+use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, WriteLimits};
+use dfs_core::quorum::WriteQuorum;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space, StorageLoad};
+use dfs_engine::raft::StateView;
+use tokio::time::Instant;
+
+impl NamespaceArguments {
+    /// Returns the space for writes to a file or below a directory.
+    pub(super) async fn space(&self, request: ShowSpace, client: &Caller, deadline: Instant) -> Result<Space, Refusal> {
+        let caller = client.clone();
+        let read = move |view: &StateView| {
+            let limits = Access::of(view, &caller)?.write_limits(request.inode)?;
+            Ok::<_, MetadataError>((meta::cluster(view)?, meta::counters(view)?.files, limits))
+        };
+        let (cluster, files, limits) = self.raft.read(read).await?;
+        let (_, settings) = cluster.ok_or(Refusal::Unavailable)?;
+        let WriteLimits { quotas, copies } =
+            limits.unwrap_or(WriteLimits { quotas: Vec::new(), copies: settings.replication });
+        let known = self.raft.storage_nodes();
+        let records: Vec<NodeRecord> = known.iter().cloned().collect();
+        let status = self.node_status(&records, deadline).await?;
+        let (.., usable) = overview::space(&known, records.iter().zip(&status), settings.replication);
+
+        let registered = Domains::count(&records.iter().map(|record| record.location.domains()).collect::<Vec<_>>());
+        let are_nodes_full =
+            !blocking_disks(&records, &status, WriteQuorum::new(copies, registered, &settings)).is_empty();
+
+        let (total_bytes, free_bytes) = (usable.total_bytes, usable.free_bytes);
+        Ok(Space { total_bytes, free_bytes, files, free_files: None, are_nodes_full }.within(&quotas))
+    }
+
+    /// Returns [`Refusal::DisksFull`] if full disks are why no storage nodes could be chosen for a write, and otherwise `refusal`.
+    pub(super) async fn explain_shortage(&self, refusal: Refusal, quorum: WriteQuorum, deadline: Instant) -> Refusal {
+        let records: Vec<NodeRecord> =
+            self.raft.storage_nodes().iter().filter(|record| record.mode.stays()).cloned().collect();
+        let Ok(status) = self.node_status(&records, deadline).await else { return refusal };
+        let blocking = blocking_disks(&records, &status, quorum);
+        let full = blocking.iter().filter(|load| load.available_bytes < CHUNK_BYTES_DEFAULT.into()).count();
+        let [full, nodes] = [full, records.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        if full > 0 { Refusal::DisksFull { full, nodes } } else { refusal }
+    }
+
+    /// Calls `visit` with each quota of the cluster. Only the leader can do so.
+    ///
+    /// # Errors
+    /// Returns a refusal if this node is not the leader, or cannot confirm that it still leads.
+    pub async fn for_each_quota(&self, mut visit: impl FnMut(QuotaInfo)) -> Result<(), Refusal> {
+        let mut after = None;
+        loop {
+            let page = self.read(&Caller::Cluster, move |access| access.list_quotas(&ListQuotas { after }));
+            let QuotaPage { quotas, next } = page.await?;
+            quotas.into_iter().for_each(&mut visit);
+            if next.is_none() {
+                return Ok(());
+            }
+            after = next;
+        }
+    }
+}
+
+/// Returns the loads of the nodes that refuse chunks, if the other nodes are too few for a write.
+fn blocking_disks(records: &[NodeRecord], status: &[NodeStatus], quorum: WriteQuorum) -> Vec<StorageLoad> {
+    let (mut refusing, mut with_room) = (Vec::new(), Vec::new());
+    let nodes = records.iter().zip(status);
+    for (record, status) in nodes.filter(|(record, status)| record.mode.stays() && status.health != Health::Dead) {
+        match status.load.filter(|load| load.refuses_chunks) {
+            Some(load) => refusing.push(load),
+            None => with_room.push(record.location.domains()),
+        }
+    }
+    if quorum.is_met(&with_room) { Vec::new() } else { refusing }
+}

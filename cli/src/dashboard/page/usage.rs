@@ -1,0 +1,173 @@
+//! The page of usage: a picture of the directories in one directory, their figures, and the fullest quotas.
+
+use super::command::command;
+use super::element::{banner, bar, card, counted, empty, grouped, name, percent, table};
+use super::tone::{Icon, Tone};
+use super::treemap::{Tile, tiles};
+use crate::dashboard::route::Route;
+use crate::dashboard::usage_map::UsageMap;
+use dfs_core::name::{FileName, NameBytes};
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{Quota, QuotaInfo, Usage};
+use maud::{Markup, html};
+
+/// The picture in pixels on a wide screen. It is stretched to the width of the page.
+const PICTURE: Tile = Tile { x: 0.0, y: 0.0, width: 1000.0, height: 340.0 };
+/// The smallest width and height of a tile with a label, in the units of [`PICTURE`].
+const LABELLED_MIN: (f64, f64) = (70.0, 46.0);
+/// Number of the colours of tiles in the stylesheet.
+const SHADES: usize = 4;
+
+pub fn title(directory: Option<&FileName>) -> String {
+    directory.map_or("Usage".to_owned(), |directory| base(directory).to_string())
+}
+
+/// Shows the title, and the way to it from the root.
+pub fn heading(directory: Option<&FileName>) -> Markup {
+    let path = directory.map(FileName::as_bytes).unwrap_or_default();
+    let parents = (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok());
+    html! {
+        div.title {
+            div {
+                @if directory.is_some() {
+                    nav aria-label="Path" {
+                        ol.path {
+                            li { a href=(Route::USAGE) { "Usage" } }
+                            @for parent in parents { li { a href=(link(&parent)) { (name(base(&parent))) } } }
+                        }
+                    }
+                }
+                h1 { (name(title(directory))) }
+            }
+        }
+    }
+}
+
+pub fn page(map: &UsageMap) -> Markup {
+    let nearly_full = map.quotas.iter().filter(|info| info.is_nearly_full()).count() as u64;
+    let least = if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
+    html! {
+        @if nearly_full > 0 {
+            (banner(Tone::Warning, html! { b { (least) (counted(nearly_full, "quota is", "quotas are")) " nearly full." } }))
+        }
+        @if let Some(total) = &map.total { (directories(total, &map.largest)) }
+        (quotas(&map.quotas))
+        @if map.is_partial { p.soft { "There are too many directories to compare all. See " (command("dfs-cli du --depth 1")) } }
+    }
+}
+
+fn base(directory: &FileName) -> NameBytes {
+    directory.base().into()
+}
+
+fn link(directory: &FileName) -> Route {
+    Route::Usage { name: Some(directory.clone()) }
+}
+
+fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
+    let rows = html! {
+        @for (directory, usage) in largest {
+            tr {
+                th.wide scope="row" { a.entry href=(link(directory)) { (Icon::DIRECTORY) (name(base(directory))) } }
+                td.number { (ByteCount(usage.stored_bytes)) }
+                td.optional { (share(usage.stored_bytes, total.stored_bytes)) }
+                td.number.optional { (grouped(usage.files)) }
+                td.minor.soft { @if usage.quota != Quota::default() { (usage.quota) } }
+            }
+        }
+    };
+    let headings = [
+        ("Directory", ""),
+        ("Stored", "number"),
+        ("Share", "optional"),
+        ("Files", "number optional"),
+        ("Quota", "minor"),
+    ];
+    let body = html! {
+        @if total.stored_bytes > 0 { (picture(total, largest)) }
+        @else { (empty("Nothing is stored here", "Deleted files and unfinished uploads are not shown.")) }
+        @if !largest.is_empty() { (table("Largest directories", &headings, rows)) }
+    };
+    let sums =
+        html! { (ByteCount(total.stored_bytes)) " in " (counted(total.files, "file", "files")) ", without replicas" };
+    card("Stored bytes by directory", sums, body)
+}
+
+fn share(part: u64, whole: u64) -> Markup {
+    html! { span.fill { (bar(part, whole, Tone::Notice)) small { (format!("{:.0} %", percent(part, whole))) } } }
+}
+
+/// Draws one tile for each directory, and one for the files and the smaller directories.
+fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
+    let mut parts: Vec<_> = largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
+    let rest = parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
+    parts.insert(parts.partition_point(|(_, bytes)| *bytes >= rest), (None, rest));
+    parts.retain(|(_, bytes)| *bytes > 0);
+    let weights: Vec<u64> = parts.iter().map(|(_, bytes)| *bytes).collect();
+    let across = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.width);
+    let down = |length: f64| format!("{:.2}%", 100.0 * length / PICTURE.height);
+    html! {
+        svg.treemap role="group" aria-label="Stored bytes by directory" {
+            @for (place, (tile, (directory, bytes))) in tiles(&weights, PICTURE).into_iter().zip(parts).enumerate() {
+                @let label = directory.map_or("Other files".to_owned(), |directory| base(directory).to_string());
+                @let class = directory.map_or("rest".to_owned(), |_| format!("shade{}", place % SHADES));
+                a href=[directory.map(link)] class=(class) {
+                    title { (label) ": " (ByteCount(bytes)) }
+                    svg x=(across(tile.x)) y=(down(tile.y)) width=(across(tile.width)) height=(down(tile.height)) {
+                        rect width="100%" height="100%" rx="6" {}
+                        @if tile.width >= LABELLED_MIN.0 && tile.height >= LABELLED_MIN.1 {
+                            text.label x="10" y="21" { (label) }
+                            text x="10" y="38" { (ByteCount(bytes)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn quotas(quotas: &[QuotaInfo]) -> Markup {
+    let rows = html! {
+        @for info in quotas {
+            @let directory = FileName::new(&info.directory).ok();
+            @let tone = match info.percent() {
+                100.. => Tone::Critical,
+                _ if info.is_nearly_full() => Tone::Warning,
+                _ => Tone::Notice,
+            };
+            tr {
+                th.wrap scope="row" {
+                    a.entry href=(Route::Usage { name: directory }) { (Icon::DIRECTORY) (name(format!("{}/", info.directory))) }
+                }
+                td { span.fill { (bar(info.percent(), 100, tone)) small { (info.percent()) " %" } } }
+                td.optional {
+                    @if tone == Tone::Critical { (tone.badge("Full")) } @else if tone == Tone::Warning { (tone.badge("Nearly full")) }
+                }
+                td.number.optional {
+                    (ByteCount(info.used.bytes)) @if let Some(limit) = info.quota.bytes { small { " of " (ByteCount(limit)) } }
+                }
+                td.number.optional {
+                    (grouped(info.used.files)) @if let Some(limit) = info.quota.files { small { " of " (grouped(limit)) } }
+                }
+                td.number.minor { (ByteCount(info.reserved.bytes)) }
+            }
+        }
+    };
+    let headings = [
+        ("Directory", ""),
+        ("Taken", ""),
+        ("State", "optional"),
+        ("Stored", "number optional"),
+        ("Files", "number optional"),
+        ("Reserved by uploads", "number minor"),
+    ];
+    let body = html! {
+        @if !quotas.is_empty() {
+            (table("Quotas", &headings, rows))
+            p { "To list all: " (command("dfs-cli quota")) }
+        } @else {
+            (empty("No quotas here", html! { "Set one with " (command("dfs-cli quota DIRECTORY --bytes 100GiB")) }))
+        }
+    };
+    card("Quotas", "The fullest come first", body)
+}

@@ -1,0 +1,32 @@
+//! Commands that show and change users, groups and their rights.
+
+pub mod grant;
+pub mod groups;
+pub mod users;
+pub mod whoami;
+
+use crate::view::table::Table;
+use dfs_client::report::GrantReport;
+use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
+use dfs_core::wire::metadata::Principal;
+
+/// Parses the name of a user or group.
+fn principal_name(text: &str) -> Result<String, String> {
+    if Principal::is_name(text) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("a name must have 1 to {PRINCIPAL_NAME_BYTES_MAX} characters of A-Z a-z 0-9 . _ -"))
+}
+
+fn grant_table(grants: &[GrantReport]) -> Table<3> {
+    let mut table = Table::new(["DIRECTORY", "GRANTED TO", "RIGHTS"]);
+    for GrantReport { directory, kind, name, rights } in grants {
+        table.row([directory, &format!("{kind} {name}"), &rights.join(",")]);
+    }
+    table
+}
+
+/// Formats a list of names for a table.
+fn names(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { names.join(" ") }
+}

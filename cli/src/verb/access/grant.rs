@@ -1,0 +1,195 @@
+//! `grant`, `revoke` and `grants`: change and show the rights on a directory.
+
+use super::{grant_table, principal_name};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::runtime::run_with_client;
+use crate::view::json;
+use crate::view::output::{note, print};
+use clap::Args;
+use clap::builder::TypedValueParser;
+use dfs_client::report::GrantReport;
+use dfs_client::{Client, ClientError, FileTarget, InodeId};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{ChangedGrant, Principal, Rights};
+
+const GRANT_EXAMPLES: &str = "\
+Examples:
+  dfs-cli grant projects/x --group team --allow list,read,write
+  dfs-cli grant public --group everyone --allow list,read
+  dfs-cli grant / --user backup --allow list,read
+
+The rights apply to the directory and to everything below it, in addition to those that are granted above it. list shows names, read gives the bytes of files, write creates, changes and deletes, and manage changes grants and copies. See docs/ACCESS.md.";
+
+const REVOKE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli revoke projects/x --group team
+  dfs-cli revoke projects/x --user bob --rights write
+
+Only the grant on this directory changes. A program that is reading a file can go on for up to 15 minutes.";
+
+const GRANTS_EXAMPLES: &str = "\
+Examples:
+  dfs-cli grants projects/x/report.pdf
+  dfs-cli grants /
+
+It lists the grants on this directory and on all above it. Without the right manage, it lists only those that apply to you.";
+
+/// The user or group whose grant changes.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct PrincipalArgs {
+    /// Name of the user
+    #[arg(long, value_name = "NAME", value_parser = principal_name)]
+    user: Option<String>,
+    /// Name of the group; everyone means all users
+    #[arg(long, value_name = "NAME", value_parser = principal_name)]
+    group: Option<String>,
+}
+
+impl PrincipalArgs {
+    fn principal(&self) -> Principal {
+        let group = || Principal::Group(self.group.clone().unwrap_or_default());
+        self.user.clone().map_or_else(group, Principal::User)
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = GRANT_EXAMPLES)]
+pub struct GrantArgs {
+    /// Directory; / is the root
+    #[arg(value_name = "DIRECTORY", value_parser = directory())]
+    path: RemotePath,
+    #[command(flatten)]
+    to: PrincipalArgs,
+    /// Some of list, read, write and manage, or all
+    #[arg(long, value_name = "RIGHTS")]
+    allow: Rights,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl GrantArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.of([&self.path])?.client(world),
+            async |_, client| {
+                let principal = self.to.principal();
+                let changed = client.grants().grant(target(&self.path), principal.clone(), self.allow).await;
+                let ChangedGrant { after, .. } = changed.map_err(|error| explain(error, &self.path))?;
+                note(format_args!("{principal} has {after} on {}", self.path));
+                if let Principal::User(name) = &principal
+                    && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) = client.users().show(name).await
+                {
+                    note(format_args!(
+                        "note: no user {name} was added; the grant applies to any certificate of that name"
+                    ));
+                }
+                Ok(())
+            },
+        )
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = REVOKE_EXAMPLES)]
+pub struct RevokeArgs {
+    /// Directory; / is the root
+    #[arg(value_name = "DIRECTORY", value_parser = directory())]
+    path: RemotePath,
+    #[command(flatten)]
+    from: PrincipalArgs,
+    /// Some of list, read, write and manage
+    #[arg(long, visible_alias = "allow", value_name = "RIGHTS", default_value = "all")]
+    rights: Rights,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl RevokeArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run_with_client(
+            |world| self.cluster.of([&self.path])?.client(world),
+            async |_, client| self.revoke(client).await,
+        )
+    }
+
+    async fn revoke(&self, client: &Client) -> Result<(), Failure> {
+        let (principal, path) = (self.from.principal(), &self.path);
+        let changed = client.grants().revoke(target(path), principal.clone(), self.rights).await;
+        let ChangedGrant { place, before, after } = changed.map_err(|error| explain(error, path))?;
+        // A typing error must not look like a success.
+        if before.is_empty() {
+            return Err(Failure::new(Exit::NotFound, format_args!("{principal} has no grant on {path}"))
+                .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
+        } else if after.is_empty() {
+            note(format_args!("{principal} has no grant on {path} any more"));
+        } else {
+            note(format_args!("{principal} has {after} on {path}"));
+        }
+        // A user who has revoked its own rights cannot look any more.
+        for grant in client.grants().on(target(path)).await.unwrap_or_default() {
+            let kept = grant.rights & self.rights;
+            if grant.principal == principal && grant.directory != place.inode && !kept.is_empty() {
+                note(format_args!("note: it keeps {kept} there through its grant on {}", grant.name.or_root()));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = GRANTS_EXAMPLES)]
+pub struct GrantsArgs {
+    /// File or directory; / is the root
+    #[arg(value_name = "NAME", value_parser = remote_path())]
+    path: RemotePath,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl GrantsArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let grants = run_with_client(
+            |world| self.cluster.of([&self.path])?.client(world),
+            async |_, client| match client.grants().on(target(&self.path)).await {
+                Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
+                grants => Ok(grants?),
+            },
+        )?;
+        let reports: Vec<GrantReport> = grants.into_iter().rev().map(GrantReport::from).collect();
+        if self.json {
+            return reports.iter().try_for_each(|report| print(json::line(report) + "\n"));
+        } else if reports.is_empty() {
+            note(format_args!("no grant applies to {}; administrators need none", self.path));
+            return Ok(());
+        }
+        print(grant_table(&reports))
+    }
+}
+
+/// Parses the directory of a grant. An unset variable must not mean the root.
+fn directory() -> impl TypedValueParser<Value = RemotePath> {
+    remote_path().try_map(|path| if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) })
+}
+
+fn target(path: &RemotePath) -> FileTarget {
+    path.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into)
+}
+
+fn explain(error: ClientError, path: &RemotePath) -> Failure {
+    match error {
+        ClientError::NotFound { .. } => Failure::new(Exit::NotFound, format_args!("no such directory: {path}"))
+            .hint("see `dfs-cli ls` for the names that exist, or create it with `dfs-cli mkdir`"),
+        ClientError::Refused(Refusal::NotDirectory) => {
+            Failure::new(Exit::Refused, format_args!("{path} is a file, and only directories have grants"))
+                .hint("name its directory, or move it to a directory of its own")
+        }
+        other => other.into(),
+    }
+}

@@ -1,0 +1,150 @@
+//! `groups`: changes and lists the members of groups.
+
+use super::{names, principal_name};
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::json;
+use crate::view::output::{note, print};
+use crate::view::table::{Table, count};
+use clap::{Args, Subcommand};
+use dfs_client::report::GroupMembersReport;
+use dfs_client::{Client, World};
+use dfs_core::wire::metadata::Principal;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli groups add team alice bob
+  dfs-cli groups list
+
+A group exists while it has members. All users are in the group everyone. Members of the group observers can use status, nodes, events and fsck. See docs/ACCESS.md.";
+
+const ADD_EXAMPLES: &str = "\
+Examples:
+  dfs-cli groups add team alice bob
+  dfs-cli groups add observers monitoring";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  dfs-cli groups list";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli groups remove team bob
+  dfs-cli groups remove team          all its members, and all its grants";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct GroupsArgs {
+    #[command(subcommand)]
+    verb: GroupsVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum GroupsVerb {
+    /// Add users to a group
+    #[command(after_help = ADD_EXAMPLES)]
+    Add {
+        /// Name of the group
+        #[arg(value_parser = principal_name)]
+        group: String,
+        /// Names of the users
+        #[arg(required = true, value_name = "USER", value_parser = principal_name)]
+        users: Vec<String>,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// List the groups with their members
+    #[command(after_help = LIST_EXAMPLES)]
+    List {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Remove users from a group, or the whole group
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove {
+        /// Name of the group
+        #[arg(value_parser = principal_name)]
+        group: String,
+        /// Names of the users [default: all, and the grants of the group]
+        #[arg(value_name = "USER", value_parser = principal_name)]
+        users: Vec<String>,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+impl GroupsArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (GroupsVerb::Add { cluster, .. } | GroupsVerb::List { cluster, .. } | GroupsVerb::Remove { cluster, .. }) =
+            &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |world, client| match &self.verb {
+                GroupsVerb::Add { group, users, .. } => {
+                    let added = client.users().set_membership(group, users, true).await?;
+                    note(format_args!("added {} to {group}", count(added.len() as u64, "user", "users")));
+                    Ok(())
+                }
+                GroupsVerb::List { json, .. } => list(client, *json).await,
+                GroupsVerb::Remove { group, users, yes, .. } if users.is_empty() => {
+                    remove_whole(world, client, group, *yes).await
+                }
+                GroupsVerb::Remove { group, users, .. } => remove_members(client, group, users).await,
+            },
+        )
+    }
+}
+
+async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
+    let groups = GroupMembersReport::all(client.users().list().await?);
+    if as_json {
+        return groups.iter().try_for_each(|report| print(json::line(report) + "\n"));
+    } else if groups.is_empty() {
+        note("no group has members; see `dfs-cli groups add --help`");
+        return Ok(());
+    }
+    let mut table = Table::new(["GROUP", "MEMBERS"]);
+    groups.iter().for_each(|group| table.row([&group.name, &names(&group.members)]));
+    print(table)
+}
+
+async fn remove_members(client: &Client, group: &str, users: &[String]) -> Result<(), Failure> {
+    let removed = client.users().set_membership(group, users, false).await?;
+    note(format_args!("removed {} from {group}", count(removed.len() as u64, "user", "users")));
+    match users.iter().find(|user| !removed.contains(user)) {
+        Some(user) => Err(Failure::new(Exit::NotFound, format_args!("{user} was not a member of {group}"))
+            .hint("see `dfs-cli groups list`")),
+        None => Ok(()),
+    }
+}
+
+/// The grants go too, or a later group of the same name would have them.
+async fn remove_whole(world: &World, client: &Client, group: &str, is_confirmed: bool) -> Result<(), Failure> {
+    check_can_confirm(is_confirmed)?;
+    let found = GroupMembersReport::all(client.users().list().await?).into_iter().find(|found| found.name == group);
+    let (members, principal) = (found.map(|found| found.members).unwrap_or_default(), Principal::Group(group.into()));
+    let grants = client.grants().of(&principal).await?.len();
+    if members.is_empty() && grants == 0 {
+        return Err(Failure::new(Exit::NotFound, format_args!("the group {group} has no members and no grants"))
+            .hint("see `dfs-cli groups list`"));
+    }
+    let (users, grants) = (count(members.len() as u64, "member", "members"), count(grants as u64, "grant", "grants"));
+    if !is_confirmed
+        && !confirmed(world, format!("remove the group {group}, with {users} and {grants}? [y/N] ")).await?
+    {
+        return Err(Failure::new(Exit::Failure, "the group was not removed"));
+    }
+    client.grants().revoke_all(&principal).await?;
+    client.users().set_membership(group, &members, false).await?;
+    note(format_args!("removed the group {group}, with {users} and {grants}"));
+    Ok(())
+}

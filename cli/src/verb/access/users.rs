@@ -1,0 +1,250 @@
+//! `users`: adds, shows and removes users, and issues their client files.
+
+use super::{grant_table, names, principal_name};
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::name_argument::directory_name;
+use crate::command::runtime::run_with_client;
+use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
+use crate::view::json;
+use crate::view::output::{note, print, show};
+use crate::view::table::{Table, labelled};
+use clap::{Args, Subcommand};
+use dfs_client::report::{UserReport, UserRightsReport};
+use dfs_client::{Client, ClientError, FileName, World};
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{Home, Quota};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli users add alice --quota 100GiB
+  dfs-cli users list
+
+Only administrators can use these commands. See docs/ACCESS.md.";
+
+const ADD_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users add alice --quota 100GiB
+  dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
+
+The user gets all rights on home/NAME. The client file has the user's private key: hand it over in private. It is used with --cluster alice.toml.";
+
+const ISSUE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users issue alice --output alice-laptop.toml
+
+Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw. Earlier files stay valid.";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users list";
+
+const SHOW_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users show alice";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users remove alice
+
+All certificates with this name stop working at once, and the name cannot be used again. The files of the user stay.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct UsersArgs {
+    #[command(subcommand)]
+    verb: UsersVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum UsersVerb {
+    /// Add a user with a home directory and a client file
+    #[command(after_help = ADD_EXAMPLES)]
+    Add(AddArgs),
+    /// Make another client file for a user
+    #[command(after_help = ISSUE_EXAMPLES)]
+    Issue(IssueArgs),
+    /// List the users with their groups
+    #[command(after_help = LIST_EXAMPLES)]
+    List {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Show the groups and the rights of a user
+    #[command(after_help = SHOW_EXAMPLES)]
+    Show {
+        /// Name of the user
+        #[arg(value_parser = principal_name)]
+        name: String,
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Lock a user out for good
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove {
+        /// Name of the user
+        #[arg(value_parser = principal_name)]
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// Also accept a name that was never added, such as that of a certificate from `certs issue`
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct IssueArgs {
+    /// Name of the user
+    #[arg(value_parser = principal_name)]
+    name: String,
+    #[command(flatten)]
+    file: ClientFileArgs,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+struct AddArgs {
+    /// Directory on which the user gets all rights [default: home/NAME]
+    #[arg(long, value_name = "DIRECTORY", value_parser = directory_name())]
+    home: Option<FileName>,
+    /// Limit for the size of that directory, such as 100GiB
+    #[arg(long, value_name = "SIZE")]
+    quota: Option<ByteCount>,
+    /// Give the user no directory and no rights
+    #[arg(long, conflicts_with_all = ["home", "quota"])]
+    no_home: bool,
+    /// Make no client file, because the user has a certificate
+    #[arg(long, conflicts_with = "json")]
+    no_file: bool,
+    #[command(flatten)]
+    issue: IssueArgs,
+}
+
+impl UsersArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (UsersVerb::Add(AddArgs { issue: IssueArgs { cluster, .. }, .. })
+        | UsersVerb::Issue(IssueArgs { cluster, .. })
+        | UsersVerb::List { cluster, .. }
+        | UsersVerb::Show { cluster, .. }
+        | UsersVerb::Remove { cluster, .. }) = &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |world, client| match &self.verb {
+                UsersVerb::Add(arguments) => arguments.run(world, client).await,
+                UsersVerb::Issue(arguments) => arguments.run(world, client).await,
+                UsersVerb::List { json, .. } => list(client, *json).await,
+                UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
+                UsersVerb::Remove { name, yes, force, .. } => remove(world, client, name, *yes, *force).await,
+            },
+        )
+    }
+}
+
+impl AddArgs {
+    async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
+        let IssueArgs { name, file, cluster, .. } = &self.issue;
+        let home = match &self.home {
+            _ if self.no_home => None,
+            Some(home) => Some(home.clone()),
+            None => Some(FileName::new(format!("home/{name}")).map_err(ClientError::from)?),
+        };
+        // These reasons come before any about local files.
+        match client.users().show(name).await {
+            Err(ClientError::Refused(Refusal::UnknownUser { .. })) => {}
+            Err(error) => return Err(error.into()),
+            Ok(_) => return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into()),
+        }
+        let prepared =
+            if self.no_file { None } else { Some(file.prepare(world, cluster, client, Role::Client, name).await?) };
+        let quota = Quota { bytes: self.quota.map(|bytes| bytes.0), files: None };
+        client.users().add(name, home.clone().map(|directory| Home { directory, quota })).await?;
+        match (home, self.quota) {
+            (Some(home), Some(quota)) => {
+                note(format_args!("added {name}, with all rights on {home} and {quota} there"))
+            }
+            (Some(home), None) => note(format_args!("added {name}, with all rights on {home}")),
+            (None, _) => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
+        }
+        let Some(prepared) = prepared else { return Ok(()) };
+        let advise = |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
+        self.issue.report(&prepared.write().map_err(advise)?)
+    }
+}
+
+impl IssueArgs {
+    async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
+        client.users().show(&self.name).await?;
+        self.report(&self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?.write()?)
+    }
+
+    fn report(&self, issued: &IssuedClientFile) -> Result<(), Failure> {
+        show(self.json, || issued, || format!("{}\n", issued.to_string().trim_end()))
+    }
+}
+
+async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
+    let users: Vec<UserReport> = client.users().list().await?.into_iter().map(UserReport::from).collect();
+    if as_json {
+        return users.iter().try_for_each(|report| print(json::line(report) + "\n"));
+    } else if users.is_empty() {
+        note("no user was added; see `dfs-cli users add --help`");
+        return Ok(());
+    }
+    let mut table = Table::new(["USER", "GROUPS"]);
+    users.iter().for_each(|user| table.row([&user.name, &names(&user.groups)]));
+    print(table)
+}
+
+async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Failure> {
+    let user = client.users().show(name).await?;
+    let grants = client.grants().usable_by(&user).await?;
+    let report = UserRightsReport::new(user, grants);
+    let text = || {
+        let facts = labelled([("user", report.user.name.clone()), ("groups", names(&report.user.groups))]);
+        let grants = if report.grants.is_empty() {
+            "No grant applies.\n".into()
+        } else {
+            grant_table(&report.grants).to_string()
+        };
+        format!("{facts}\n{grants}")
+    };
+    show(as_json, || &report, text)
+}
+
+async fn remove(world: &World, client: &Client, name: &str, is_confirmed: bool, force: bool) -> Result<(), Failure> {
+    check_can_confirm(is_confirmed)?;
+    match client.users().show(name).await {
+        // A typing error would bar a name for good, and leave the real user in.
+        Err(error @ ClientError::Refused(Refusal::UnknownUser { .. })) if !force => {
+            return Err(Failure::from(error).hint("see `dfs-cli users list`; --force bars a name that was never added"));
+        }
+        // An earlier run may have ended before it had revoked the grants.
+        Ok(_) | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let question = format!("remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] ");
+    if !is_confirmed && !confirmed(world, question).await? {
+        return Err(Failure::new(Exit::Failure, "the user was not removed"));
+    }
+    client.users().remove(name).await?;
+    note(format_args!("removed {name}; its files stay"));
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! `whoami`: shows the user of a client file, and what it may use.
+
+use super::{grant_table, names};
+use crate::command::connect::ClusterArgs;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::moment::utc;
+use crate::view::output::show;
+use crate::view::table::labelled;
+use clap::Args;
+use dfs_client::report::{UserReport, UserRightsReport, rfc3339};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli whoami
+  dfs-cli whoami --cluster alice.toml";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct WhoamiArgs {
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// The user of a client file.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct WhoamiReport {
+    /// The name, the groups and the grants.
+    #[serde(flatten)]
+    rights: UserRightsReport,
+    /// True if the certificate has the role `admin`, which needs no grant.
+    admin: bool,
+    /// The id of the key, for `certs revoke`.
+    key: String,
+    /// When the certificate expires, as in RFC 3339.
+    certificate_expires: String,
+}
+
+impl WhoamiArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (report, expires) = run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| {
+                let (caller, expires) = (client.users().who_am_i().await?, client.certificate_expires());
+                let grants = client.grants().usable_by(&caller.user).await?;
+                let (rights, key) = (UserRightsReport::new(caller.user, grants), client.key_id().to_string());
+                let report =
+                    WhoamiReport { rights, admin: caller.is_admin, key, certificate_expires: rfc3339(expires) };
+                Ok((report, expires))
+            },
+        )?;
+        show(self.json, || &report, || text(&report, utc(expires)))
+    }
+}
+
+fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
+    let UserRightsReport { user: UserReport { name, groups }, grants } = rights;
+    let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
+    let facts =
+        labelled([("user", user), ("groups", names(groups)), ("key", key.clone()), ("expires", expires + " UTC")]);
+    match (admin, grants.is_empty()) {
+        (true, _) => format!("{facts}\nAn administrator has all rights everywhere.\n"),
+        (false, true) => format!("{facts}\nYou have no rights yet. Ask an administrator for a grant.\n"),
+        (false, false) => format!("{facts}\n{}", grant_table(grants)),
+    }
+}

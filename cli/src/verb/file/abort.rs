@@ -1,0 +1,86 @@
+//! `abort`: gives up unfinished uploads, so that they no longer take space.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::operands::for_each;
+use crate::command::remote_path::{NameArgs, RemotePath, Selection};
+use crate::command::runtime::run_with_client;
+use crate::view::output::note;
+use crate::view::table::count;
+use clap::Args;
+use dfs_client::{ClientError, Tree};
+use dfs_core::wire::metadata::{ListUploads, UploadList};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli list --all videos                   shows unfinished uploads
+  dfs-cli abort videos/raw.mkv
+  dfs-cli abort -r videos
+
+An aborted upload cannot be resumed, and fails if it still runs. Its reservation in quotas ends at once. A file that has the name is not changed.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct AbortArgs {
+    #[command(flatten)]
+    names: NameArgs,
+    /// Also give up all uploads below a directory with this name
+    #[arg(short, long)]
+    recursive: bool,
+    /// Print errors only
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl AbortArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let paths = self.names.paths();
+        run_with_client(
+            |world| self.cluster.of(&paths)?.client(world),
+            async |_, client| for_each(&paths, async |path| self.abort(&client.tree(), path).await).await,
+        )
+    }
+
+    async fn abort(&self, tree: &Tree, path: &RemotePath) -> Result<(), Failure> {
+        let selections = match path.file() {
+            _ if self.recursive => path.selections(),
+            Some(name) => vec![Selection::File(name.clone())],
+            None => return Err(Failure::new(Exit::Usage, format_args!("{path} is a directory")).hint("use -r")),
+        };
+        let mut aborted = 0;
+        for selection in &selections {
+            aborted += abort_selected(tree, selection).await?;
+        }
+        if aborted == 0 {
+            return Err(Failure::new(Exit::NotFound, format_args!("there is no unfinished upload of {path}"))
+                .hint("see `dfs-cli list --all`, and use -r for a directory"));
+        }
+        if !self.quiet {
+            note(format_args!("aborted {} of {path}", count(aborted, "upload", "uploads")));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of uploads that were given up.
+async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, ClientError> {
+    let (mut request, mut aborted) = (ListUploads { prefix: selection.text(), after: None, limit: u32::MAX }, 0);
+    loop {
+        let UploadList { mut uploads, more } = tree.list_uploads_page(&request).await?;
+        if let Selection::File(name) = selection {
+            uploads.retain(|upload| upload.name == *name);
+        }
+        for upload in &uploads {
+            // False is also the reply to a retry, so each listed upload counts.
+            tree.abort_upload(upload.blob).await?;
+            aborted += 1;
+        }
+        request.after = uploads.pop().filter(|_| more).map(|last| (last.name, last.blob));
+        if request.after.is_none() {
+            return Ok(aborted);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The reports about users, groups and grants.
+
+use dfs_core::name::NameBytes;
+use dfs_core::wire::metadata::{Grant, Right, Rights, UserInfo};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// A user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct UserReport {
+    /// The name in the certificates of the user.
+    pub name: String,
+    /// The groups of the user, without `everyone`.
+    pub groups: Vec<String>,
+}
+
+/// A user, and what it may use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct UserRightsReport {
+    /// The name and the groups.
+    #[serde(flatten)]
+    pub user: UserReport,
+    /// The grants of the user and of its groups, by directory.
+    pub grants: Vec<GrantReport>,
+}
+
+/// A group that has members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct GroupMembersReport {
+    /// The name of the group.
+    pub name: String,
+    /// The names of its members.
+    pub members: Vec<String>,
+}
+
+/// The rights that a user or group has on a directory and below it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct GrantReport {
+    /// The name of the directory, or `/` for the root.
+    #[schemars(with = "String")]
+    pub directory: NameBytes,
+    /// `user` or `group`.
+    pub kind: &'static str,
+    /// The name of the user or group.
+    pub name: String,
+    /// Some of `list`, `read`, `write` and `manage`.
+    pub rights: Vec<&'static str>,
+}
+
+/// Returns the names of these rights.
+pub(super) fn right_words(rights: Rights) -> Vec<&'static str> {
+    rights.iter().map(Right::word).collect()
+}
+
+impl From<UserInfo> for UserReport {
+    fn from(UserInfo { name, groups }: UserInfo) -> UserReport {
+        UserReport { name, groups }
+    }
+}
+
+impl UserRightsReport {
+    /// Describes a user with the grants that it can use.
+    #[must_use]
+    pub fn new(user: UserInfo, grants: Vec<Grant>) -> UserRightsReport {
+        UserRightsReport { user: user.into(), grants: grants.into_iter().map(GrantReport::from).collect() }
+    }
+}
+
+impl GroupMembersReport {
+    /// Returns the groups of these users, by name.
+    #[must_use]
+    pub fn all(users: Vec<UserInfo>) -> Vec<GroupMembersReport> {
+        let mut groups = BTreeMap::<String, Vec<String>>::new();
+        for user in users {
+            user.groups.into_iter().for_each(|group| groups.entry(group).or_default().push(user.name.clone()));
+        }
+        groups.into_iter().map(|(name, members)| GroupMembersReport { name, members }).collect()
+    }
+}
+
+impl From<Grant> for GrantReport {
+    fn from(Grant { name, principal, rights, .. }: Grant) -> GrantReport {
+        let (kind, rights) = (principal.kind(), right_words(rights));
+        GrantReport { directory: name.or_root(), kind, name: principal.name().to_owned(), rights }
+    }
+}

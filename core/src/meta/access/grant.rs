@@ -1,0 +1,84 @@
+//! Changes and lists grants.
+
+use super::{Access, user};
+use crate::meta::inode::{description, grants, inodes, mark};
+use crate::meta::state::Transaction;
+use crate::meta::table::{MetadataError, PageBudget};
+use crate::meta::tree::path;
+use crate::model::{ChangeGrant, ChangedGrant, EventPlace, Principal, Right, Rights};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
+
+/// Changes the rights that a user or group has on a directory.
+pub fn change(tx: &mut Transaction<'_>, request: &ChangeGrant) -> Result<ChangedGrant, MetadataError> {
+    let ChangeGrant { ref directory, ref principal, added, removed } = *request;
+    match principal {
+        _ if !added.without(Rights::ALL).is_empty() => return Err(Refusal::Malformed.into()),
+        Principal::User(name) if !added.is_empty() => user::check_usable(&tx.state, name)?,
+        _ => user::check_name(principal.name())?,
+    }
+    let (id, _, record) = path::resolve(&tx.state, Some(tx.counters.time), directory)?;
+    record.directory().ok_or(Refusal::NotDirectory)?;
+    let before = grants::on(&tx.state, id)?.0.remove(principal).unwrap_or_default();
+    let after = (before | added).without(removed);
+    if after != before {
+        grants::set(tx, id, principal, after)?;
+    }
+    Ok(ChangedGrant { place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?), before, after })
+}
+
+impl Access<'_> {
+    /// Returns one page of the grants of a user or group.
+    ///
+    /// # Errors
+    /// [`Refusal::NotPermitted`] unless the caller is that user, a member of that group, or an administrator.
+    pub fn list_grants(&self, request: &ListGrants) -> Result<Vec<Grant>, MetadataError> {
+        if !self.requester.is(&request.principal) {
+            self.require_admin()?;
+            user::check_name(request.principal.name())?;
+        }
+        let (mut page, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
+        let mut granted = grants::of(&request.principal, request.after);
+        while let Some(((principal, directory), rights)) = granted.next(self.view)? {
+            let record = inodes::referred(self.view, directory)?;
+            if record.links() == 0 {
+                continue;
+            }
+            let name = description::whole_name_of(self.view, directory, &record)?;
+            if !room.take(name.len()) {
+                break;
+            }
+            page.push(Grant { directory, name, principal, rights });
+        }
+        Ok(page)
+    }
+
+    /// Returns one page of the grants that apply to a file or directory in the tree.
+    ///
+    /// # Errors
+    /// The caller has no right there, or the target does not exist.
+    pub fn show_grants(&self, request: &ShowGrants) -> Result<Vec<Grant>, MetadataError> {
+        self.look_at(&request.target)?.ok_or(Refusal::NotFound)?;
+        let (id, _, record) = path::resolve(self.view, None, &request.target)?;
+        let nearest = path::nearest_directory(self.view, &request.target, id, &record)?;
+        let is_manager = self.requester.in_directory(self.view, nearest)?.has(Right::Manage);
+        let (mut page, mut room, mut skipped) = (Vec::new(), PageBudget::new(u32::MAX), request.skipped as usize);
+        for directory in mark::above(self.view, nearest)?.0 {
+            let mut shown = grants::on(self.view, directory)?.0;
+            shown.retain(|principal, _| is_manager || self.requester.is(principal));
+            let passed = skipped.min(shown.len());
+            skipped -= passed;
+            if passed == shown.len() {
+                continue;
+            }
+            let name = description::whole_name_of(self.view, directory, &inodes::referred(self.view, directory)?)?;
+            for (principal, rights) in shown.into_iter().skip(passed) {
+                if !room.take(name.len()) {
+                    return Ok(page);
+                }
+                page.push(Grant { directory, name: name.clone(), principal, rights });
+            }
+        }
+        Ok(page)
+    }
+}

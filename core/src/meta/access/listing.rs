@@ -1,0 +1,112 @@
+//! Lists files, the trash and open uploads for a caller.
+//!
+//! A listing is checked once, at its directory. Without `list` there, it shows the ways to the caller's grants, and what is below
+//! them. No listing reads a name elsewhere, so neither its pages nor its duration depend on such names.
+
+use super::{Access, Permit, directory_of};
+use crate::id::InodeId;
+use crate::meta::commit::open_upload;
+use crate::meta::state::REMOVED;
+use crate::meta::table::{MetadataError, PageBudget};
+use crate::meta::tree::{deleted, level, listing};
+use crate::model::Right;
+use crate::name::NameBytes;
+use crate::time::ClusterTime;
+use crate::wire::metadata::{DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList};
+use std::cmp::Reverse;
+
+impl Access<'_> {
+    /// Returns one page of the files and directories in one directory.
+    ///
+    /// # Errors
+    /// The caller may not list the directory, and has no grant below it.
+    pub fn list_level(&self, request: &ListLevel) -> Result<EntryPage, MetadataError> {
+        let path = directory_of(&request.prefix);
+        if self.rights_at(request.start, path)?.has(Right::List) {
+            return level::list_level(self.view, request);
+        }
+        let (found, ways) = (self.descend(request.start, path)?, self.ways()?);
+        let inner = found.directory.map(|directory| ways.through(directory)).filter(|inner| !inner.is_empty());
+        let inner = inner.ok_or_else(|| self.deny(request.start, path, Right::List))?;
+        let (mut page, mut room) = (EntryPage { entries: Vec::new(), more: false }, PageBudget::new(request.limit));
+        for (component, id) in inner {
+            let name = NameBytes::concat(&[path, &component]);
+            if !name.starts_with(&request.prefix) || request.after.as_ref().is_some_and(|after| name <= *after) {
+                continue;
+            }
+            let mut entry = listing::entry_at(self.view, &name, id)?;
+            Permit::by_name(found.rights | self.requester.granted_on(self.view, id)?).conceal(&mut entry);
+            page.more = !room.take(entry.bytes());
+            if page.more {
+                break;
+            }
+            page.entries.push(entry);
+        }
+        Ok(page)
+    }
+
+    /// Returns one page of the files below a prefix.
+    ///
+    /// # Errors
+    /// The caller may not list the directory of the prefix, and has no grant below it.
+    pub fn list(&self, request: &ListFiles) -> Result<EntryPage, MetadataError> {
+        let mut prefixes = self.listable(&request.prefix)?.into_iter();
+        while let Some(prefix) = prefixes.next() {
+            // The first page of a directory has the directory itself.
+            let after = request.after.clone().filter(|after| prefix == request.prefix || *after >= prefix);
+            let page = listing::list(self.view, &ListFiles { prefix, after, limit: request.limit })?;
+            if !page.entries.is_empty() || page.more {
+                return Ok(EntryPage { more: page.more || prefixes.len() > 0, ..page });
+            }
+        }
+        Ok(EntryPage { entries: Vec::new(), more: false })
+    }
+
+    /// Returns one page of what can be restored at the cluster time `now`.
+    ///
+    /// # Errors
+    /// Those of [`Access::list`].
+    pub fn list_deleted(&self, now: ClusterTime, request: &ListDeleted) -> Result<DeletedPage, MetadataError> {
+        let prefixes = self.listable(&request.prefix)?.into_iter();
+        let mut prefixes = prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
+        while let Some(prefix) = prefixes.next() {
+            let part = ListDeleted { prefix, ..request.clone() };
+            let page = deleted::list_deleted(self.view, &self.requester, now, &part)?;
+            if !page.files.is_empty() || page.next.is_some() {
+                let next = page.next.or_else(|| Some(REMOVED.encode(&(prefixes.next()?, Reverse(u64::MAX)))));
+                return Ok(DeletedPage { next, ..page });
+            }
+        }
+        Ok(DeletedPage { files: Vec::new(), next: None })
+    }
+
+    /// Returns one page of the open uploads.
+    ///
+    /// # Errors
+    /// Those of [`Access::list`].
+    pub fn list_uploads(&self, request: &ListUploads) -> Result<UploadList, MetadataError> {
+        let mut prefixes = self.listable(&request.prefix)?.into_iter();
+        while let Some(prefix) = prefixes.next() {
+            let page =
+                open_upload::list_uploads(self.view, &self.requester, &ListUploads { prefix, ..request.clone() })?;
+            if !page.uploads.is_empty() || page.more {
+                return Ok(UploadList { more: page.more || prefixes.len() > 0, ..page });
+            }
+        }
+        Ok(UploadList { uploads: Vec::new(), more: false })
+    }
+
+    /// Returns the parts of a prefix that the caller may list, in order and without overlaps.
+    fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
+        let path = directory_of(prefix);
+        if self.rights_at(InodeId::ROOT, path)?.has(Right::List) {
+            return Ok(vec![prefix.clone()]);
+        }
+        let mut prefixes = self.ways()?.listable();
+        if !prefixes.iter().any(|listable| listable.starts_with(path)) {
+            return Err(self.deny(InodeId::ROOT, path, Right::List));
+        }
+        prefixes.retain(|listable| listable.starts_with(prefix));
+        Ok(prefixes)
+    }
+}

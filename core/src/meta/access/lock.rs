@@ -1,0 +1,101 @@
+//! Decides who may lock a file, and who sees sessions and their locks.
+
+use super::{Access, Permit};
+use crate::id::{InodeId, SessionId};
+use crate::meta::inode::{inodes, reservation};
+use crate::meta::session::{claim, lifetime};
+use crate::meta::state::{CLAIMS, SESSIONS};
+use crate::meta::table::MetadataError;
+use crate::model::{FileTarget, Lock, LockMode, Right, Rights, SetClaim};
+use crate::name::FileName;
+use crate::wire::metadata::{ClaimInfo, FindConflict, FindUnlinked, ListClaims, ListSessions, SessionInfo};
+use std::time::Duration;
+
+impl Access<'_> {
+    /// A shared lock needs `read`, and an exclusive one `write`. Holding a file needs either. What a session has already needs no
+    /// right, so that it can release its locks one by one.
+    pub(in crate::meta) fn may_claim(&self, request: &SetClaim) -> Result<Permit, MetadataError> {
+        let Some(locks) = request.locks.as_ref().filter(|_| !self.requester.is_privileged) else {
+            return Ok(Permit::ALL);
+        };
+        let present = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
+        let is_held = |lock: &Lock| present.iter().flatten().any(|held| held.covers(lock));
+        let needed = locks.iter().filter(|lock| !is_held(lock)).fold(Rights::NONE, |needed, lock| match lock.mode {
+            LockMode::Shared => needed | Right::Read.into(),
+            LockMode::Exclusive => needed | Right::Write.into(),
+        });
+        if present.is_some() && needed.is_empty() {
+            return self.permit(&FileTarget::Inode(request.inode));
+        }
+        self.require_open(request.inode, needed)
+    }
+
+    /// Checks that the caller may have a file open, and has the `needed` rights on it. A file that is not stored yet belongs to the
+    /// user who has reserved its id. Otherwise, anybody could lock the files that others are going to create.
+    fn require_open(&self, inode: InodeId, needed: Rights) -> Result<Permit, MetadataError> {
+        if self.requester.is_privileged
+            || inodes::get(self.view, inode)?.is_none() && reservation::is_of(self.view, inode, &self.requester.user)?
+        {
+            return Ok(Permit::ALL);
+        }
+        let target = FileTarget::Inode(inode);
+        let permit = self.require(&target, needed)?;
+        if permit.rights.has(Right::Write) { Ok(permit) } else { self.require(&target, Right::Read) }
+    }
+
+    /// Returns a lock of another session that prevents the requested one.
+    ///
+    /// # Errors
+    /// The caller may neither read nor write the file.
+    pub fn find_conflict(&self, request: &FindConflict) -> Result<Option<Lock>, MetadataError> {
+        self.require_open(request.inode, Rights::NONE)?;
+        Ok(claim::find_conflict(self.view, request)?)
+    }
+
+    /// Returns those of the files that have no name, and on which the caller has a right.
+    ///
+    /// # Errors
+    /// The request has too many files.
+    pub fn find_unlinked(&self, request: &FindUnlinked) -> Result<Vec<InodeId>, MetadataError> {
+        let mut visible = Vec::new();
+        for inode in claim::find_unlinked(self.view, request)? {
+            visible.extend((!self.permit(&FileTarget::Inode(inode))?.rights.is_empty()).then_some(inode));
+        }
+        Ok(visible)
+    }
+
+    /// Returns the length of the lease of a session of the caller.
+    ///
+    /// # Errors
+    /// The session has ended, or belongs to another user.
+    pub fn session_lease(&self, session: SessionId) -> Result<Duration, MetadataError> {
+        lifetime::session_lease(self.view, session, &self.requester.user)
+    }
+
+    /// Returns one page of the sessions of the caller. Observers get those of all users.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn list_sessions(&self, request: &ListSessions) -> Result<Vec<SessionInfo>, MetadataError> {
+        let user = (!self.is_observer()).then_some(self.requester.user.as_str());
+        Ok(lifetime::list_sessions(self.view, user, request)?)
+    }
+
+    /// Returns one page of the files that a session claims. It is empty unless the caller may list the session.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn list_claims(&self, request: &ListClaims) -> Result<Vec<ClaimInfo>, MetadataError> {
+        let session = SESSIONS.get(self.view, request.session)?;
+        if !session.is_some_and(|session| self.is_observer() || self.owns(&session.user)) {
+            return Ok(Vec::new());
+        }
+        let mut claims = claim::list_claims(self.view, request)?;
+        for claim in &mut claims {
+            if !self.permit(&FileTarget::Inode(claim.inode))?.shows_name {
+                claim.name = FileName::of_nameless(claim.inode);
+            }
+        }
+        Ok(claims)
+    }
+}

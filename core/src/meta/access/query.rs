@@ -1,0 +1,155 @@
+//! Answers the queries of a caller about single files, and about the cluster.
+
+use super::{Access, Permit};
+use crate::id::{GroupIndex, InodeId, NodeId, Revision};
+use crate::limit::CHUNKS_PER_GROUP;
+use crate::location::Domains;
+use crate::meta::blob::uses::BlobUsers;
+use crate::meta::cluster::event;
+use crate::meta::inode::need::BlobUser;
+use crate::meta::inode::{content, inodes};
+use crate::meta::replica::copy_count;
+use crate::meta::state::BLOBS;
+use crate::meta::table::{MetadataError, StateError};
+use crate::meta::tree::{attribute, replication};
+use crate::model::{Event, FileInfo, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
+use crate::refusal::Refusal;
+use crate::repair::DegradedBlobs;
+use crate::wire::metadata::{
+    CountCopies, CountedCopies, DegradedFiles, ExtentList, FoundEntry, GroupLocations, ListExtents, LocateGroups,
+};
+use std::collections::BTreeMap;
+
+impl Access<'_> {
+    /// Returns the file or directory that a request names, if there is one, and the rights of the caller there.
+    ///
+    /// # Errors
+    /// The caller has no right on the name, or the start of the path is gone.
+    pub fn find_entry(&self, target: &FileTarget) -> Result<FoundEntry, MetadataError> {
+        let Some(permit) = self.look_at(target)? else { return Ok(FoundEntry { entry: None, rights: Rights::NONE }) };
+        let mut entry = attribute::find_entry(self.view, target)?;
+        entry.iter_mut().for_each(|entry| permit.conceal(entry));
+        // An inode that has expired is like one that never existed.
+        let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
+        Ok(FoundEntry { entry, rights: if is_known { permit.rights } else { Rights::NONE } })
+    }
+
+    /// Checks that the caller has any right on a file or directory, or is on the way to a grant. Returns `None` for an id that the
+    /// caller may not see.
+    pub(super) fn look_at(&self, target: &FileTarget) -> Result<Option<Permit>, MetadataError> {
+        let permit = self.permit(target)?;
+        match target {
+            _ if !permit.rights.is_empty() || self.is_on_the_way(target)? => Ok(Some(permit)),
+            FileTarget::Path(path) => Err(self.deny(path.start, path.name.as_bytes(), Right::Read)),
+            FileTarget::Inode(_) | FileTarget::Revision(_) => Ok(None),
+        }
+    }
+
+    /// Returns the metadata of a file.
+    ///
+    /// # Errors
+    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file.
+    pub fn stat(&self, target: &FileTarget) -> Result<FileInfo, MetadataError> {
+        let permit = self.look_at(target)?.ok_or(Refusal::NotFound)?;
+        let mut info = attribute::stat(self.view, target)?;
+        permit.conceal_file(&mut info);
+        Ok(info)
+    }
+
+    /// Like [`Access::find_entry`]. Also locates the chunks of a file if they are a single group, and the caller may read them.
+    ///
+    /// # Errors
+    /// Those of [`Access::find_entry`].
+    pub fn open_entry(&self, target: &FileTarget) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
+        let (found, mut groups) = (self.find_entry(target)?, Vec::new());
+        if let Some(ListEntry::File(info)) = &found.entry
+            && let Some(blob) = info.blob.filter(|_| found.rights.has(Right::Read))
+            && info.chunk_size.chunk_count(info.size) <= CHUNKS_PER_GROUP.into()
+        {
+            let request = LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 };
+            groups = content::locate(self.view, &request)?;
+        }
+        Ok((found, groups))
+    }
+
+    /// Returns the number of copies of a file, or of new files below a directory.
+    ///
+    /// # Errors
+    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file or directory.
+    pub fn show_replication(&self, target: &FileTarget) -> Result<Replication, MetadataError> {
+        self.look_at(target)?.ok_or(Refusal::NotFound)?;
+        replication::show_replication(self.view, target)
+    }
+
+    /// Returns the first extents that a revision has in a span.
+    ///
+    /// # Errors
+    /// The caller may not read the revision, or it cannot be read any more.
+    pub fn list_extents(&self, request: &ListExtents) -> Result<ExtentList, MetadataError> {
+        self.require(&FileTarget::Revision(request.revision), Right::Read)?;
+        content::list_extents(self.view, request)
+    }
+
+    /// Returns the storage nodes that hold consecutive groups of a blob.
+    ///
+    /// # Errors
+    /// The caller may not read the file, or no version of it that can be read uses the blob.
+    pub fn locate(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
+        if !self.requester.is_privileged {
+            self.require(&self.owner_of_blob(request)?, Right::Read)?;
+        }
+        content::locate(self.view, request)
+    }
+
+    /// Returns the file of a request, or else its old version that uses the blob.
+    fn owner_of_blob(&self, request: &LocateGroups) -> Result<FileTarget, StateError> {
+        let LocateGroups { inode, blob, .. } = *request;
+        if inodes::get(self.view, inode)?.is_none()
+            && let Some(record) = BLOBS.get(self.view, blob)?
+            && let Some(user) = BlobUsers::among(blob, &record, inode..=inode).next(self.view)?
+            && let BlobUser::Old(_, old) = BlobUser::read(self.view, user)?
+        {
+            return Ok(FileTarget::Revision(Revision { inode, commit: old.version.commit }));
+        }
+        Ok(FileTarget::Inode(inode))
+    }
+
+    /// Returns a page of events with their numbers, from the number `first` on.
+    ///
+    /// # Errors
+    /// [`Refusal::NotObserver`].
+    pub fn events(&self, first: u64) -> Result<Vec<(u64, Event)>, MetadataError> {
+        self.require_observer()?;
+        let mut events = event::events(self.view, first)?;
+        for place in events.iter_mut().filter_map(|(_, event)| event.decision.place_mut()) {
+            // The inode may have moved since, and its name may belong to another one.
+            let then = self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;
+            if !then.has(Right::List) || !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
+                place.name = None;
+            }
+        }
+        Ok(events)
+    }
+
+    /// Counts the copies of the next chunks on the storage nodes `live`.
+    ///
+    /// # Errors
+    /// [`Refusal::NotObserver`], or [`Refusal::Malformed`] for an impossible cursor.
+    pub fn count_copies(
+        &self,
+        request: CountCopies,
+        live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+    ) -> Result<CountedCopies, MetadataError> {
+        self.require_observer()?;
+        copy_count::count_copies(self.view, &self.requester, request, live)
+    }
+
+    /// Finds the files that use these blobs.
+    ///
+    /// # Errors
+    /// [`Refusal::NotObserver`].
+    pub fn degraded_files(&self, degraded: &DegradedBlobs) -> Result<DegradedFiles, MetadataError> {
+        self.require_observer()?;
+        Ok(copy_count::degraded_files(self.view, &self.requester, degraded)?)
+    }
+}

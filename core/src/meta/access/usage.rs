@@ -1,0 +1,90 @@
+//! Answers the queries of a caller about usage and quotas.
+//!
+//! A writer learns the limits and the usage of every quota above it, because they explain its refusals. It learns the name of
+//! such a directory only if it may list it, or if the directory is on the way to one of its grants.
+
+use super::Access;
+use crate::id::InodeId;
+use crate::meta::inode::inodes;
+use crate::meta::table::{MetadataError, StateError};
+use crate::meta::tree::recount;
+use crate::meta::tree::usage::{self, WriteLimits};
+use crate::model::{FileTarget, Right};
+use crate::name::{FileName, NameBytes};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{
+    CheckUsage, CheckedUsage, ListQuotas, ListUsage, QuotaPage, ShowUsage, TargetUsage, UsagePage,
+};
+
+impl Access<'_> {
+    /// Returns the usage of a directory or file, and the quotas that apply to it.
+    ///
+    /// # Errors
+    /// The caller may not list the target, or it does not exist.
+    pub fn show_usage(&self, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
+        self.require(&request.target, Right::List)?;
+        let mut shown = usage::show_usage(self.view, request)?;
+        shown.quotas.iter_mut().try_for_each(|quota| self.conceal_name(quota.inode, &mut quota.directory))?;
+        Ok(shown)
+    }
+
+    /// Returns one page of the directories in a directory, with their usage.
+    ///
+    /// # Errors
+    /// The caller may not list the directory, or it does not exist.
+    pub fn list_usage(&self, request: &ListUsage) -> Result<UsagePage, MetadataError> {
+        self.require(&FileTarget::Inode(request.directory), Right::List)?;
+        usage::list_usage(self.view, request)
+    }
+
+    /// Returns one page of the quotas of the directories that the caller may list.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn list_quotas(&self, request: &ListQuotas) -> Result<QuotaPage, MetadataError> {
+        let is_shown = |directory| Ok(self.requester.in_directory(self.view, directory)?.has(Right::List));
+        Ok(usage::list_quotas(self.view, request, is_shown)?)
+    }
+
+    /// Returns what applies to writes to a file or below a directory. Returns `None` if it does not exist, or if the caller has no
+    /// right there.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn write_limits(&self, id: InodeId) -> Result<Option<WriteLimits>, MetadataError> {
+        let is_hidden = self.permit(&FileTarget::Inode(id))?.rights.is_empty();
+        if is_hidden { Ok(None) } else { usage::write_limits(self.view, id) }
+    }
+
+    /// Counts the next entries, and returns the directories whose sums are wrong.
+    ///
+    /// # Errors
+    /// The caller is no administrator.
+    pub fn check_usage(&self, request: &CheckUsage) -> Result<CheckedUsage, MetadataError> {
+        self.require_admin()?;
+        Ok(recount::check_usage(self.view, request)?)
+    }
+
+    /// Removes a name that the caller may not see from the refusal for a full quota.
+    pub(in crate::meta) fn conceal_error(&self, mut error: MetadataError) -> MetadataError {
+        if let MetadataError::Refused(Refusal::QuotaExceeded(excess)) = &mut error
+            && let Err(unreadable) = self.conceal_name(excess.inode, &mut excess.directory)
+        {
+            return unreadable.into();
+        }
+        error
+    }
+
+    fn conceal_name(&self, directory: InodeId, name: &mut NameBytes) -> Result<(), StateError> {
+        if self.requester.is_privileged {
+            return Ok(());
+        }
+        let rights = inodes::get(self.view, directory)?
+            .map(|record| self.requester.at_first_name(self.view, directory, &record))
+            .transpose()?;
+        if !rights.is_some_and(|rights| rights.has(Right::List)) && !self.ways()?.contains(directory) {
+            *name = (&FileName::of_nameless(directory)).into();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,120 @@
+//! Adds, removes and lists users, and changes their groups.
+
+use super::Access;
+use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, USER_GROUPS_MAX};
+use crate::meta::cluster::revocation;
+use crate::meta::inode::grants;
+use crate::meta::record::UserRecord;
+use crate::meta::state::{Transaction, USERS};
+use crate::meta::table::{MetadataError, PageBudget, StateReader};
+use crate::meta::tree::{directory, quota};
+use crate::model::{
+    ANONYMOUS, AddUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal, Quota, RemoveUser, Revoked,
+    Rights, SetMembership, SetQuota,
+};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
+
+/// Adds a user with its home directory, and returns that.
+pub fn add(tx: &mut Transaction<'_>, AddUser { name, home }: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
+    check_usable(&tx.state, name)?;
+    if USERS.contains(&tx.state, name.clone())? {
+        return Err(Refusal::UserExists { user: name.clone() }.into());
+    }
+    tx.put(USERS, name.clone(), &UserRecord::default());
+    let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };
+    let make = MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
+    let home = directory::make(tx, &make)?.inode;
+    if quota != Quota::default() {
+        quota::set(tx, &SetQuota { target: FileTarget::Inode(home), change: quota.into() })?;
+    }
+    grants::set(tx, home, &Principal::User(name.clone()), Rights::ALL)?;
+    Ok(Some(EventPlace::new(home, make.path.name.as_bytes())))
+}
+
+/// Revokes the name of a user, and deletes its record. Its grants can stay, because nobody can use the name again.
+pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Result<(), MetadataError> {
+    check_name(name)?;
+    revocation::revoke(tx, &Revoked::User(name.clone()))?;
+    tx.delete(USERS, name.clone());
+    Ok(())
+}
+
+/// Adds users to a group, or removes them. Returns those for whom this is a change.
+pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Result<Vec<String>, MetadataError> {
+    let SetMembership { group, users, is_member } = request;
+    check_name(group)?;
+    if users.len() > CHANGED_MEMBERS_MAX {
+        return Err(Refusal::TooLarge.into());
+    } else if [EVERYONE, ANONYMOUS].contains(&group.as_str()) {
+        return Err(Refusal::BuiltInGroup.into());
+    }
+    let mut changed = Vec::new();
+    for user in users {
+        let mut record = existing(&tx.state, user)?;
+        let is_changed = if *is_member { record.groups.insert(group.clone()) } else { record.groups.remove(group) };
+        if is_changed {
+            if record.groups.len() > USER_GROUPS_MAX {
+                return Err(Refusal::TooManyGroups { user: user.clone() }.into());
+            }
+            tx.put(USERS, user.clone(), &record);
+            changed.push(user.clone());
+        }
+    }
+    Ok(changed)
+}
+
+/// Fails unless a user or group can have this name.
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
+    if Principal::is_name(name) { Ok(()) } else { Err(Refusal::Malformed) }
+}
+
+/// Fails unless a user can have this name, now or later.
+pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), MetadataError> {
+    check_name(user)?;
+    if revocation::is_revoked(view, &Revoked::User(user.to_owned()))? {
+        return Err(Refusal::UserRemoved { user: user.to_owned() }.into());
+    }
+    Ok(())
+}
+
+fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord, MetadataError> {
+    check_usable(view, user)?;
+    Ok(USERS.get(view, user.to_owned())?.ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
+}
+
+fn info(name: String, record: UserRecord) -> UserInfo {
+    UserInfo { name, groups: record.groups.into_iter().collect() }
+}
+
+impl Access<'_> {
+    /// Returns the name and the groups of the caller.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn who_am_i(&self) -> Result<CallerInfo, MetadataError> {
+        let name = self.requester.user.clone();
+        let record = USERS.get(self.view, name.clone())?.unwrap_or_default();
+        Ok(CallerInfo { user: info(name, record), is_admin: self.requester.is_privileged })
+    }
+
+    /// Returns a user with its groups.
+    ///
+    /// # Errors
+    /// The caller is no administrator, or the user was never added or was removed.
+    pub fn show_user(&self, name: &str) -> Result<UserInfo, MetadataError> {
+        self.require_admin()?;
+        Ok(info(name.to_owned(), existing(self.view, name)?))
+    }
+
+    /// Returns one page of the users.
+    ///
+    /// # Errors
+    /// The caller is no administrator.
+    pub fn list_users(&self, request: &ListUsers) -> Result<Vec<UserInfo>, MetadataError> {
+        self.require_admin()?;
+        let rows = USERS.range(..).after_key(request.after.clone()).rows(self.view, LIST_PAGE_MAX)?;
+        let (users, mut room) = (rows.into_iter().map(|(name, record)| info(name, record)), PageBudget::new(u32::MAX));
+        Ok(users.take_while(|user| room.take(user.groups.iter().map(String::len).sum())).collect())
+    }
+}

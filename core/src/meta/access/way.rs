@@ -1,0 +1,92 @@
+//! Finds the directories between the root and the grants of a caller. The caller sees them without a right, as bare directories.
+
+use super::Access;
+use crate::id::InodeId;
+use crate::limit::WAY_READS_MAX;
+use crate::meta::inode::{grants, inodes};
+use crate::meta::record::Link;
+use crate::meta::table::{MetadataError, StateError};
+use crate::model::{EVERYONE, FileTarget, Principal, Right};
+use crate::name::NameBytes;
+use std::collections::BTreeMap;
+
+/// The directories that have a grant of one caller, and those above them.
+#[derive(Default)]
+pub struct Ways {
+    /// The name of each directory except the root.
+    links: BTreeMap<InodeId, Link>,
+    /// The directories whose grants allow the caller to list them.
+    listable: Vec<InodeId>,
+}
+
+impl Ways {
+    /// Returns true if a directory is on the way to a grant. The root always is.
+    pub fn contains(&self, directory: InodeId) -> bool {
+        directory == InodeId::ROOT || self.links.contains_key(&directory)
+    }
+
+    /// Returns the next directories on the ways through `directory`, by their components with a slash.
+    pub fn through(&self, directory: InodeId) -> BTreeMap<NameBytes, InodeId> {
+        let inner = self.links.iter().filter(|(_, link)| link.directory == directory);
+        inner.map(|(id, link)| (NameBytes::concat(&[&link.component, b"/"]), *id)).collect()
+    }
+
+    /// Returns the whole names of the outermost directories that the caller may list, each with a slash, in order.
+    pub fn listable(&self) -> Vec<NameBytes> {
+        let mut prefixes: Vec<NameBytes> = self.listable.iter().filter_map(|id| self.prefix_of(*id)).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
+        prefixes
+    }
+
+    fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
+        let mut parts: Vec<&[u8]> = Vec::new();
+        while directory != InodeId::ROOT {
+            // The limit ends the loop if directories contain each other.
+            let link = self.links.get(&directory).filter(|_| parts.len() < 2 * self.links.len())?;
+            parts.extend([b"/", &link.component[..]]);
+            directory = link.directory;
+        }
+        parts.reverse();
+        Some(NameBytes::concat(&parts))
+    }
+}
+
+impl Access<'_> {
+    /// Finds the ways to the grants of the caller, with at most [`WAY_READS_MAX`] reads. Its own grants come first, and those to
+    /// everyone last.
+    pub(super) fn ways(&self) -> Result<Ways, StateError> {
+        let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
+        let groups = groups.map(|group| Principal::Group(group.to_owned()));
+        let (mut ways, mut reads) = (Ways::default(), 0);
+        for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups) {
+            let mut granted = grants::of(&principal, None);
+            while reads < WAY_READS_MAX
+                && let Some(((_, mut directory), rights)) = granted.next(self.view)?
+            {
+                ways.listable.extend(rights.has(Right::List).then_some(directory));
+                reads += 1;
+                while reads < WAY_READS_MAX && !ways.contains(directory) {
+                    reads += 1;
+                    let Some(link) = inodes::referred(self.view, directory)?.first_link().cloned() else { break };
+                    let above = link.directory;
+                    ways.links.insert(directory, link);
+                    directory = above;
+                }
+            }
+        }
+        Ok(ways)
+    }
+
+    /// Returns true if a request names a directory on the way to a grant of the caller.
+    pub(super) fn is_on_the_way(&self, target: &FileTarget) -> Result<bool, MetadataError> {
+        let directory = match target {
+            FileTarget::Path(path) => self.descend(path.start, path.name.as_bytes())?.directory,
+            FileTarget::Inode(id) => Some(*id),
+            FileTarget::Revision(_) => None,
+        };
+        // The ways are also read for what does not exist, so that the time of a refusal does not show that.
+        let ways = self.ways()?;
+        Ok(directory.is_some_and(|directory| ways.contains(directory)))
+    }
+}

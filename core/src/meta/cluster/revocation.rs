@@ -1,0 +1,83 @@
+//! The revocation list: the users, keys and metadata nodes whose certificates the cluster refuses.
+//!
+//! The list only grows. So a node that has its first entries needs only the rest, and two lists can be merged in any order.
+//! Removed storage nodes are not in it: their records bar them.
+
+use crate::id::KeyId;
+use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
+use crate::meta::state::{REVOCATIONS, REVOKED, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::Revoked;
+use crate::refusal::Refusal;
+use serde::{Deserialize, Serialize};
+
+/// Revokes a key for an admin. Returns false if it was revoked before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedRevokeKey {
+    /// The key to revoke.
+    pub key: KeyId,
+    /// The key with which the admin has sent the request.
+    pub sender: KeyId,
+}
+
+/// Adds entries that the leader has checked. Returns how many of them are new.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordRevocations {
+    /// At most [`REVOCATIONS_PAGE_MAX`] entries.
+    pub entries: Vec<Revoked>,
+}
+
+/// Adds an entry to the list. Returns false if the list has it already.
+///
+/// # Errors
+/// [`Refusal::OwnAccess`] for the name of the caller, and [`Refusal::TooManyRevocations`].
+pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, MetadataError> {
+    if matches!(revoked, Revoked::User(name) if *name == tx.request.user) {
+        return Err(Refusal::OwnAccess.into());
+    }
+    if is_revoked(&tx.state, revoked)? {
+        return Ok(false);
+    }
+    let number = tx.counters.revocations;
+    if number >= REVOCATIONS_MAX {
+        return Err(Refusal::TooManyRevocations.into());
+    }
+    tx.put(REVOCATIONS, number, revoked);
+    tx.put(REVOKED, revoked.clone(), &());
+    tx.counters.revocations += 1;
+    Ok(true)
+}
+
+/// Revokes a key, unless that could leave no admin. Of two admins who revoke each other at once, one remains.
+pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Result<bool, MetadataError> {
+    let CheckedRevokeKey { key, sender } = *command;
+    if is_revoked(&tx.state, &Revoked::Key(sender))? {
+        return Err(Refusal::Revoked.into());
+    }
+    if key == sender {
+        return Err(Refusal::OwnAccess.into());
+    }
+    revoke(tx, &Revoked::Key(key))
+}
+
+/// Adds the entries that the list lacks, and returns their number.
+pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
+    command.entries.iter().map(|revoked| revoke(tx, revoked).map(u64::from)).sum()
+}
+
+/// Returns true if the list has this entry.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn is_revoked(view: &dyn StateReader, revoked: &Revoked) -> Result<bool, StateError> {
+    REVOKED.contains(view, revoked.clone())
+}
+
+/// Returns up to [`REVOCATIONS_PAGE_MAX`] entries that follow the `first` oldest ones.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, StateError> {
+    let rows = REVOCATIONS.range(first..).rows(view, REVOCATIONS_PAGE_MAX)?;
+    Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
+}

@@ -1,0 +1,72 @@
+//! Says for each command what its caller needs. [`apply`](super::entry::apply) checks this before it runs the command.
+
+use super::command::{Command, Outcome};
+use crate::meta::access::{Access, Permit};
+use crate::meta::table::MetadataError;
+use crate::model::{FileTarget, Right};
+use crate::wire::metadata::ClaimOutcome;
+
+impl Command {
+    /// Checks that a caller may run the command. Returns what its result may show.
+    pub(super) fn authorize(&self, access: &Access<'_>) -> Result<Permit, MetadataError> {
+        match self {
+            Command::Initialise(_)
+            | Command::RegisterNode(_)
+            | Command::RecordCopies(_)
+            | Command::ChangeSettings(_)
+            | Command::RecordReceipts(_)
+            | Command::ReclaimSpace(_)
+            | Command::UncountCopies(_)
+            | Command::ReserveIds(_)
+            | Command::SetNodeMode(_)
+            | Command::ConfirmPosition(_)
+            | Command::DiscardChunks(_)
+            | Command::RecordRequest(_)
+            | Command::RecordEvents(_)
+            | Command::CheckedRevokeKey(_)
+            | Command::RecordRevocations(_)
+            | Command::AddUser(_)
+            | Command::RemoveUser(_)
+            | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),
+            // A session and a reservation know their user.
+            Command::Tick(_) | Command::ReserveInodes(_) | Command::OpenSession(_) | Command::EndSession(_) => {
+                Ok(Permit::ALL)
+            }
+            Command::CreateUpload(create) => access.may_open(create.nonce, &create.target, create.replication),
+            Command::TakeOverUpload(resume) => access.may_open(resume.nonce, &resume.target, resume.replication),
+            Command::PlaceGroup(place) => access.may_continue(place.nonce),
+            Command::AbortUpload(abort) => access.may_abort(abort),
+            Command::CheckedCommit(commit) => access.may_commit(commit),
+            Command::DeleteFile(delete) => access.require_above(&delete.path, Right::Write),
+            Command::DeleteFiles(delete) => access.may_delete(delete),
+            Command::MoveName(request) => access.may_move(request),
+            Command::ExchangeNames(request) => access.may_exchange(request),
+            Command::MakeDirectory(make) => access.require(&FileTarget::Path(make.path.clone()), Right::Write),
+            Command::RemoveDirectory(request) => access.may_remove(request),
+            Command::MakeLink(request) => access.may_link(request),
+            Command::SetAttributes(set) => access.require(&set.target, Right::Write),
+            Command::SetReplication(request) => access.may_set_replication(request),
+            Command::Purge(request) => access.may_purge(request),
+            Command::SetClaim(request) => access.may_claim(request),
+            Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
+            Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
+        }
+    }
+}
+
+impl Outcome {
+    /// Removes what the caller may not see. The results of moves and links need no change: they have the names of the request,
+    /// and their caller may read the files.
+    pub(super) fn conceal(mut self, permit: Permit) -> Outcome {
+        match &mut self {
+            Outcome::CheckedCommit(committed) => permit.conceal_file(&mut committed.file),
+            Outcome::DeleteFile(file) => permit.conceal_file(file),
+            Outcome::MakeDirectory(directory) => permit.conceal_directory(directory),
+            Outcome::SetAttributes(entry) => permit.conceal(entry),
+            Outcome::SetClaim(ClaimOutcome::Granted(file)) if permit.rights.is_empty() => *file = None,
+            Outcome::SetClaim(ClaimOutcome::Granted(Some(file))) => permit.conceal_file(file),
+            _ => {}
+        }
+        self
+    }
+}

@@ -1,0 +1,66 @@
+//! What listings show to a user who may not list their directory.
+
+use super::*;
+
+fn level(machine: &Machine, user: &str, prefix: &str) -> Result<Vec<ListEntry>, Refusal> {
+    let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 99 };
+    Ok(machine.ask(user, |access| access.list_level(&request))?.entries)
+}
+
+#[test]
+fn the_way_to_a_grant_shows_as_bare_directories() {
+    let (mut machine, _) = with_homes();
+    machine.upload("home/notes", 0);
+    machine.upload("top", 0);
+    let (id, parent, epoch) = (machine.inode("home"), InodeId::ROOT, FileTime::default());
+    let bare = ListEntry::Directory(DirectoryInfo {
+        inode: id,
+        parent,
+        name: name("home"),
+        entries: 0,
+        subdirectories: 0,
+        is_kept: true,
+        attributes: epoch.into(),
+        changed: epoch,
+        extended: ExtendedAttributes::default(),
+    });
+    assert_eq!(level(&machine, "alice", ""), Ok(vec![bare.clone()]));
+    assert_eq!(machine.ask("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry, Some(bare));
+    assert_eq!(level(&machine, "alice", "home/"), Ok(vec![ListEntry::Directory(machine.directory("home/alice"))]));
+    assert_eq!(level(&machine, "alice", "home/m"), Ok(vec![]));
+    for hidden in ["home/mallory", "home/nobody"] {
+        assert_eq!(level(&machine, "alice", &format!("{hidden}/")), denied("alice", Right::List, hidden));
+    }
+    assert_eq!(level(&machine, "stranger", ""), denied("stranger", Right::List, ""));
+    // A mount sends names below the ids of bare directories.
+    let make =
+        MakeDirectory { path: FilePath::in_directory(id, name("new")), attributes: START.into(), is_exclusive: true };
+    let refused = machine.by("alice", |machine| machine.once(make));
+    assert_eq!(refused, denied("alice", Right::Write, &format!("#{id}/new")));
+}
+
+#[test]
+fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
+    let (mut machine, _) = with_homes();
+    for (nonce, directory) in (1..).zip(["a", "b", "c", "home/alice", "home/mallory"]) {
+        machine.share(directory, if ["b", "home/mallory"].contains(&directory) { "mallory" } else { "alice" }, "list");
+        machine.upload(&format!("{directory}/gone"), 0);
+        machine.remove(&format!("{directory}/gone"));
+        machine.open(nonce, &format!("{directory}/open"));
+    }
+    machine.user = "alice";
+    for limit in [1, 99] {
+        let deleted: Vec<_> = machine.deleted("", limit).iter().map(|item| item.entry.text()).collect();
+        assert_eq!(deleted, ["a/gone", "c/gone", "home/alice/gone"]);
+        let (mut request, mut open) = (ListUploads { prefix: "".into(), after: None, limit }, Vec::new());
+        loop {
+            let page = machine.access().list_uploads(&request).unwrap();
+            request.after = page.uploads.last().map(|last| (last.name.clone(), last.blob));
+            open.extend(page.uploads.iter().map(|upload| upload.name.to_string()));
+            if !page.more {
+                break;
+            }
+        }
+        assert_eq!(open, ["a/open", "c/open", "home/alice/open"]);
+    }
+}

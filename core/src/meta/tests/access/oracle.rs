@@ -1,0 +1,162 @@
+//! Runs random changes by several users, and compares each verdict and everything that each user sees with a map of names.
+
+use super::*;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+const USERS: [&str; 2] = ["alice", "bob"];
+const DIRECTORIES: [&str; 5] = ["a", "a/b", "a/b/c", "a!", "d/e"];
+
+#[derive(Clone, Debug)]
+enum Step {
+    Grant(&'static str, Principal, Rights),
+    Revoke(&'static str, Principal),
+    Join(&'static str, bool),
+    Create(&'static str),
+    Delete(&'static str),
+    Move(&'static str, &'static str),
+}
+
+/// The grants by the prefixes of their directories, and the members of the group `team`.
+#[derive(Default)]
+struct Model {
+    grants: BTreeMap<(String, Principal), Rights>,
+    team: BTreeSet<&'static str>,
+}
+
+impl Model {
+    fn of<'m>(&'m self, name: &'m str) -> impl Iterator<Item = (&'m str, Rights)> {
+        let applies = move |principal: &Principal| {
+            [user(name), group("everyone")].contains(principal)
+                || *principal == group("team") && self.team.contains(name)
+        };
+        self.grants
+            .iter()
+            .filter(move |((_, to), _)| applies(to))
+            .map(|((prefix, _), rights)| (prefix.as_str(), *rights))
+    }
+
+    /// Returns the rights on a name. That of a directory ends with a slash.
+    fn rights(&self, user: &str, text: &str) -> Rights {
+        let above = self.of(user).filter(|(prefix, _)| text.starts_with(prefix));
+        above.fold(if user == ADMIN { Rights::ALL } else { Rights::NONE }, |all, (_, rights)| all | rights)
+    }
+
+    fn allows(&self, user: &str, step: &Step) -> bool {
+        let has = |text: &str, needed: Rights| needed.without(self.rights(user, text)).is_empty();
+        match *step {
+            Step::Grant(directory, ..) | Step::Revoke(directory, _) => {
+                has(&format!("{directory}/"), Right::Manage.into())
+            }
+            Step::Join(..) => user == ADMIN,
+            Step::Create(directory) | Step::Delete(directory) => has(&format!("{directory}/"), Right::Write.into()),
+            Step::Move(from, to) => {
+                let is_marked = self.grants.keys().any(|(prefix, _)| prefix.starts_with(&format!("{from}/")));
+                let manage = if is_marked { Right::Manage.into() } else { Rights::NONE };
+                has(from, Right::Read | Right::Write | manage) && has(to, manage | Right::Write.into())
+            }
+        }
+    }
+
+    fn apply(&mut self, step: Step) {
+        match step {
+            Step::Grant(directory, principal, added) => {
+                let rights = self.grants.entry((format!("{directory}/"), principal)).or_default();
+                *rights = *rights | added;
+            }
+            Step::Revoke(directory, principal) => _ = self.grants.remove(&(format!("{directory}/"), principal)),
+            Step::Join(user, true) => _ = self.team.insert(user),
+            Step::Join(user, false) => _ = self.team.remove(user),
+            Step::Create(_) | Step::Delete(_) => {}
+            Step::Move(from, to) => {
+                let moved = |prefix: String| {
+                    prefix.strip_prefix(&format!("{from}/")).map(|rest| format!("{to}/{rest}")).unwrap_or(prefix)
+                };
+                let grants = std::mem::take(&mut self.grants).into_iter();
+                self.grants =
+                    grants.map(|((prefix, principal), rights)| ((moved(prefix), principal), rights)).collect();
+            }
+        }
+    }
+}
+
+fn send(machine: &mut Machine, step: &Step) -> Result<(), Refusal> {
+    match step.clone() {
+        Step::Grant(directory, principal, rights) => machine.grant(directory, principal, &rights.to_string()).map(drop),
+        Step::Revoke(directory, principal) => machine.revoke(directory, principal).map(drop),
+        Step::Join(user, is_member) => machine.set_member("team", user, is_member).map(drop),
+        Step::Create(directory) => machine.once(whole(&format!("{directory}/file"), Expect::Any, 0)).map(drop),
+        Step::Delete(directory) => {
+            machine.once(DeleteFile { path: path(&format!("{directory}/file")), expected: None }).map(drop)
+        }
+        Step::Move(from, to) => machine.once(move_of(from, to)).map(drop),
+    }
+}
+
+/// Compares what a user finds by name, by id and in a listing.
+fn check_sight(machine: &Machine, model: &Model, user: &str) -> Result<(), TestCaseError> {
+    let mut listable = Vec::new();
+    for entry in machine.list("", None, 1000).entries {
+        let (text, id) = (entry.text().to_string(), entry.inode());
+        let rights = model.rights(user, &text);
+        let is_visible = !rights.is_empty() || model.of(user).any(|(prefix, _)| prefix.starts_with(&text));
+        let by_name = machine.ask(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
+        prop_assert_eq!(by_name.ok().map(|found| found.rights), is_visible.then_some(rights), "{}", text);
+        let by_id = machine.ask(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
+        let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());
+        prop_assert_eq!(
+            (shows_name, by_id.rights),
+            (is_visible.then_some(rights.has(Right::List)), rights),
+            "{}",
+            text
+        );
+        listable.extend(rights.has(Right::List).then_some(entry.text()));
+    }
+    let (mut request, mut listed) = (ListFiles { prefix: "".into(), after: None, limit: 2 }, Vec::new());
+    while let Ok(page) = machine.ask(user, |access| access.list(&request)) {
+        listed.extend(page.entries.iter().map(ListEntry::text));
+        request.after = listed.last().cloned();
+        if !page.more {
+            break;
+        }
+    }
+    prop_assert_eq!(listed, listable);
+    Ok(())
+}
+
+fn steps() -> impl Strategy<Value = (&'static str, Step)> {
+    let directory = || select(&DIRECTORIES[..]);
+    let principal = || select(vec![user("alice"), user("bob"), group("team"), group("everyone")]);
+    let rights = select(&["list", "read", "write", "list,read", "read,write", "all"][..]);
+    let step = prop_oneof![
+        3 => (directory(), principal(), rights).prop_map(|(on, to, rights)| Step::Grant(on, to, rights.parse().unwrap())),
+        1 => (directory(), principal()).prop_map(|(on, from)| Step::Revoke(on, from)),
+        1 => (select(&USERS[..]), any::<bool>()).prop_map(|(user, is_member)| Step::Join(user, is_member)),
+        3 => directory().prop_map(Step::Create),
+        1 => directory().prop_map(Step::Delete),
+        2 => (directory(), directory()).prop_map(|(from, to)| Step::Move(from, to)),
+    ];
+    (select(&[ADMIN, ADMIN, "alice", "bob"][..]), step)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn users_can_do_and_see_exactly_what_their_grants_allow(steps in vec(steps(), 1..50)) {
+        let (mut machine, mut model) = (Machine::checked(), Model::default());
+        for name in USERS {
+            machine.once(AddUser { name: name.to_owned(), home: None }).unwrap();
+        }
+        for (user, step) in steps {
+            let result = machine.by(user, |machine| send(machine, &step));
+            let is_denied = matches!(result, Err(Refusal::AccessDenied { .. } | Refusal::NotPermitted));
+            prop_assert_eq!(is_denied, !model.allows(user, &step), "{} {:?}: {:?}", user, step, result);
+            if result.is_ok() {
+                model.apply(step);
+            }
+            USERS.into_iter().try_for_each(|user| check_sight(&machine, &model, user))?;
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Quotas refuse what raises a sum above its limit, and nothing else.
+
+use super::super::inode::usage::QuotaUsage;
+use super::*;
+
+pub fn bytes(limit: u64) -> Quota {
+    Quota { bytes: Some(limit), files: None }
+}
+
+pub fn files(limit: u64) -> Quota {
+    Quota { bytes: None, files: Some(limit) }
+}
+
+/// Returns the quota that has refused a request.
+#[track_caller]
+pub fn excess<T: std::fmt::Debug>(result: Result<T, Refusal>) -> QuotaExcess {
+    match result {
+        Err(Refusal::QuotaExceeded(excess)) => *excess,
+        other => panic!("no quota is exceeded: {other:?}"),
+    }
+}
+
+impl Machine {
+    /// Returns a checked cluster whose directory `q` has a quota.
+    pub fn with_quota(quota: Quota) -> Machine {
+        let mut machine = Machine::checked();
+        machine.set_quota("q", quota);
+        machine
+    }
+
+    /// Sets the quota of a directory, which is created if it is missing.
+    pub fn set_quota(&mut self, text: &str, quota: Quota) {
+        self.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: false }).unwrap();
+        assert_eq!(self.once(SetQuota { target: by_name(text), change: quota.into() }).unwrap().after, quota);
+    }
+
+    /// Gives a name to a new file. Its upload is opened outside of all quotas, so only the commit is checked.
+    pub fn store(&mut self, text: &str, size: u64) -> Result<FileInfo, Refusal> {
+        self.send(whole(text, Expect::Any, size))
+    }
+
+    /// Returns the bytes and the files that count as used.
+    pub fn used(&self, text: &str) -> (i128, i128) {
+        let used = QuotaUsage::read(&self.state, self.inode(text)).unwrap().used;
+        (used.bytes, used.files)
+    }
+}
+
+#[test]
+fn a_refusal_names_the_directory_the_limit_and_the_usage() {
+    let mut machine = Machine::with_quota(bytes(100));
+    machine.store("q/a/b", 60).unwrap();
+    let refused = excess(machine.store("q/c", 41));
+    assert_eq!(refused.to_string(), "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed");
+    machine.store("q/c", 40).unwrap();
+    machine.store("elsewhere", 1000).unwrap();
+}
+
+#[test]
+fn every_quota_on_the_path_applies_also_that_of_the_root() {
+    let mut machine = Machine::with_quota(bytes(100));
+    machine.set_quota("q/inner", bytes(1000));
+    assert_eq!(excess(machine.store("q/inner/a", 101)).directory, "q");
+    machine.once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() }).unwrap();
+    assert_eq!(excess(machine.store("a", 0)).directory, "");
+}
+
+#[test]
+fn files_directories_and_links_count_as_files() {
+    let mut machine = Machine::with_quota(files(3));
+    assert_eq!(excess(machine.store("q/a/b/c/d", 0)).needed, 4);
+    let file = machine.store("q/a/b", 5).unwrap();
+    machine.link(file.inode, "q/c").unwrap();
+    assert_eq!(machine.used("q"), (5, 3));
+    assert_eq!(excess(machine.link(file.inode, "q/d")).kind, QuotaKind::Files);
+    excess(machine.make_directory(1, "q/d"));
+    machine.store("q/c", 7).unwrap();
+}
+
+#[test]
+fn stored_bytes_count_and_holes_do_not() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let file = machine.store("q/a", 100).unwrap();
+    let cut = machine.send(Commit { size: 1, ..write(&file, 0..0) }).unwrap();
+    assert_eq!(excess(machine.store("q/b", 1)).used, 100, "one byte keeps the whole blob");
+    let sparse = machine.send(Commit { size: 1 << 40, ..write(&cut, 0..0) }).unwrap();
+    excess(machine.send(write(&sparse, 5..6)));
+    excess(machine.send(append("q/a", 1)));
+}
+
+#[test]
+fn a_copy_and_a_restored_file_are_charged_in_full() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let file = machine.store("q/a", 60).unwrap();
+    excess(machine.send(copy_of(&file, "q/b", Expect::Any)));
+    machine.remove("q/a");
+    machine.store("q/b", 60).unwrap();
+    excess(machine.link(file.inode, "q/a"));
+}
+
+#[test]
+fn below_its_usage_a_quota_allows_what_raises_nothing() {
+    let mut machine = Machine::checked();
+    let [_, second, _] = ["q/a", "q/b", "q/c"].map(|text| machine.store(text, 100).unwrap());
+    machine.set_quota("q", Quota { bytes: Some(1), files: Some(1) });
+    machine.store("q/a", 100).unwrap();
+    machine.send(rewrite(&second, 10)).unwrap();
+    machine.once(move_of("q/b", "q/d")).unwrap();
+    machine.remove("q/c");
+    excess(machine.store("q/a", 101));
+    machine.set_quota("q", Quota::default());
+    machine.store("q/a", 101).unwrap();
+}
+
+#[test]
+fn a_deletion_works_although_it_hands_the_bytes_to_a_link_in_a_full_directory() {
+    let mut machine = Machine::checked();
+    let file = machine.store("a", 100).unwrap();
+    machine.link(file.inode, "q/a").unwrap();
+    machine.set_quota("q", bytes(1));
+    assert_eq!(machine.used("q"), (0, 1));
+    machine.remove("a");
+    assert_eq!(machine.used("q"), (100, 1));
+}
+
+#[test]
+fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let file = machine.store("q/a", 100).unwrap();
+    let merged = machine.send(merge_of(&file, 1..100)).unwrap();
+    assert_eq!(machine.used("q").0, 199);
+    excess(machine.send(merge_of(&merged, 2..100)));
+    let sparse = machine.send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) }).unwrap();
+    excess(machine.send(merge_of(&sparse, 0..1000)));
+}
+
+#[test]
+fn a_move_is_checked_below_the_common_ancestor() {
+    let mut machine = Machine::checked();
+    for (text, size) in [("q/from/tree/a", 60), ("q/from/b", 50), ("q/to/c", 10)] {
+        machine.store(text, size).unwrap();
+    }
+    machine.set_quota("q", bytes(1));
+    machine.set_quota("q/to", bytes(100));
+    machine.once(move_of("q/from/tree", "q/to/tree")).unwrap();
+    assert_eq!(excess(machine.once(move_of("q/from/b", "q/to/b"))).directory, "q/to");
+    let exchange = |second| ExchangeNames { paths: [path("q/from/b"), path(second)], expected: None };
+    excess(machine.once(exchange("q/to/c")));
+    machine.once(exchange("q/to/tree")).unwrap();
+    assert_eq!([machine.used("q/from").0, machine.used("q/to").0], [60, 60]);
+}
+
+#[test]
+fn a_file_without_a_name_must_fit_into_the_quota_of_its_directory() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let directory = machine.inode("q");
+    let unnamed = |size| Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, size);
+    excess(machine.send(unnamed(101)));
+    let file = machine.send(unnamed(60)).unwrap();
+    excess(machine.send(write(&file, 60..101)));
+    machine.store("q/deleted", 10).unwrap();
+    let deleted = machine.remove("q/deleted");
+    excess(machine.send(write(&deleted, 10..101)));
+    machine.send(write(&deleted, 10..100)).unwrap();
+}
+
+#[test]
+fn one_limit_changes_without_the_other_and_only_directories_have_any() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let change = QuotaChange { bytes: LimitChange::Keep, files: LimitChange::Set(Some(7)) };
+    let set = |machine: &mut Machine, text| {
+        machine.once(SetQuota { target: by_name(text), change }).map(|changed| changed.after)
+    };
+    assert_eq!(set(&mut machine, "q"), Ok(Quota { bytes: Some(100), files: Some(7) }));
+    machine.store("file", 0).unwrap();
+    assert_eq!(
+        [set(&mut machine, "file"), set(&mut machine, "x")],
+        [Err(Refusal::NotDirectory), Err(Refusal::NotFound)]
+    );
+}

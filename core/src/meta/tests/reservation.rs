@@ -1,0 +1,138 @@
+//! Open uploads reserve their room, and give back exactly that.
+
+use super::super::commit::small_file::preparation_state;
+use super::super::inode::usage;
+use super::quota::{bytes, excess, files};
+use super::recovery::recover;
+use super::*;
+use crate::limit::{CHUNK_BYTES_MAX, UNREPORTED_BYTES_MAX};
+use crate::wire::membership::LateReport;
+
+const BYTES: u64 = CHUNK as u64;
+
+fn announce(machine: &mut Machine, nonce: u128, text: &str, size: u64) -> Result<BlobNumber, Refusal> {
+    Ok(machine.create(CreateBlob { size_hint: Some(size), ..replace_request(nonce, text) }, &[1, 2, 3])?.blob)
+}
+
+fn reserved(machine: &Machine, text: &str) -> (i128, i128) {
+    let reserved = usage::charges(&machine.state, machine.inode(text)).unwrap().reserved;
+    (reserved.bytes, reserved.files)
+}
+
+fn short(blob: BlobNumber, nonce: u128, size: u32) -> FinishedUpload {
+    finished(blob, nonce, size.into(), vec![report(0, 1, vec![chunk(0, size, 0, &[1, 2])])])
+}
+
+#[test]
+fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit() {
+    for quota in [bytes(1050), files(10)] {
+        let mut machine = Machine::with_quota(quota);
+        let open = |nonce| Some((announce(&mut machine, nonce, &format!("q/{nonce}"), 100).ok()?, nonce));
+        let opened: Vec<_> = (0..100).filter_map(open).collect();
+        assert_eq!((opened.len(), reserved(&machine, "q")), (10, (1000, 10)));
+        assert_eq!(excess(machine.store("q/small", 51)).used, 0);
+        opened.into_iter().for_each(|(blob, nonce)| drop(machine.commit(short(blob, nonce, 100)).unwrap()));
+        assert_eq!((machine.used("q"), reserved(&machine, "q")), ((1000, 10), (0, 0)));
+    }
+}
+
+#[test]
+fn reported_bytes_are_reserved_whatever_was_announced() {
+    let mut machine = Machine::with_quota(bytes(2 * BYTES));
+    let blob = announce(&mut machine, 1, "q/a", 1).unwrap();
+    let next_group = |machine: &mut Machine, group, chunks: u32| {
+        let reports = vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
+        machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, group, 1) }, &[1, 2, 3])
+    };
+    excess(next_group(&mut machine, 1, 3));
+    next_group(&mut machine, 1, 2).unwrap();
+    assert_eq!(reserved(&machine, "q"), (2 * i128::from(CHUNK), 1));
+
+    // The client keeps quiet about a chunk, and its primary reports it.
+    let (chunk, checksum) = (chunk_id(blob, ChunkIndex(3)), checksum(3, 0));
+    let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
+    let late = RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports };
+    machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(late) }).unwrap();
+    assert_eq!(reserved(&machine, "q").0, 3 * i128::from(CHUNK));
+    excess(next_group(&mut machine, 2, 0));
+}
+
+#[test]
+fn a_file_that_is_to_be_replaced_is_credited_once() {
+    let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(2) });
+    machine.store("q/a", 90).unwrap();
+    excess(announce(&mut machine, 1, "q/a", 101));
+    let blob = announce(&mut machine, 1, "q/a", 100).unwrap();
+    excess(announce(&mut machine, 2, "q/a", 1));
+    let elsewhere = whole("q/b", Expect::Any, 100).with_upload(Some(CheckedUpload::Open(short(blob, 1, 100))));
+    excess(machine.once(elsewhere));
+    machine.commit(short(blob, 1, 100)).unwrap();
+
+    machine.set_quota("q", bytes(1));
+    announce(&mut machine, 3, "q/a", 60).unwrap();
+    excess(announce(&mut machine, 4, "q/a", 60));
+}
+
+#[test]
+fn a_small_file_is_refused_before_its_bytes_are_sent() {
+    let machine = Machine::with_quota(bytes(100));
+    let CreateBlob { target, chunk_size, .. } = create_request(1, "q/a");
+    let prepare = |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
+    query(preparation_state(&machine.state, &prepare(100))).unwrap();
+    excess(query(preparation_state(&machine.state, &prepare(101))));
+}
+
+#[test]
+fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
+    let ends: [fn(&mut Machine, BlobNumber); 4] = [
+        |machine, blob| drop(machine.commit(short(blob, 1, 5)).unwrap()),
+        |machine, blob| assert_eq!(machine.apply(AbortUpload { blob, nonce: None }), Ok(true)),
+        |machine, _| {
+            machine.wait(ClusterSettings::default().upload_expiry_ms);
+            machine.apply(ReclaimSpace { expired_uploads: vec![UploadNonce(1)], ..ReclaimSpace::default() }).unwrap();
+        },
+        |machine, _| assert_eq!(recover(machine, 1_800_000_000), 1),
+    ];
+    for end in ends {
+        let mut machine = Machine::with_quota(bytes(100));
+        machine.set_quota("q/inner", bytes(100));
+        let blob = announce(&mut machine, 1, "q/inner/a", 70).unwrap();
+        machine.once(move_of("q/inner", "moved")).unwrap();
+        assert_eq!([reserved(&machine, "q"), reserved(&machine, "moved")], [(70, 1); 2]);
+        end(&mut machine, blob);
+        assert_eq!([CHARGES.number(), UNREPORTED.number()].map(|table| machine.rows_of(table)), [0, 0]);
+    }
+}
+
+#[test]
+fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let blob = announce(&mut machine, 1, "q/a", 70).unwrap();
+    machine.resume(resume_over(2, "q/a", 70)).unwrap();
+    let abort = |machine: &mut Machine, nonce| machine.apply(AbortUpload { blob, nonce: Some(UploadNonce(nonce)) });
+    assert_eq!([1, 2, 2].map(|nonce| abort(&mut machine, nonce)), [Ok(false), Ok(true), Ok(false)]);
+    assert_eq!(machine.commit(short(blob, 2, 70)), Err(Refusal::UploadGone));
+    assert_eq!(freed_blobs(&machine.state, 0, u64::MAX).unwrap().blobs[0].number, blob);
+    let stored = machine.store("q/b", 1).unwrap().blob.unwrap();
+    assert_eq!(machine.apply(AbortUpload { blob: stored, nonce: None }), Ok(false));
+}
+
+#[test]
+fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
+    let mut machine = Machine::checked();
+    let chunk_size = ChunkSize::try_from(CHUNK_BYTES_MAX).unwrap();
+    let as_user = |machine: &mut Machine, user: &str, command: Proposal| {
+        machine.execute(Entry { caller: Caller::Client(user.to_owned()), ..machine.entry(command) })
+    };
+    let open =
+        |nonce| CreateUpload::new(CreateBlob { chunk_size, ..create_request(nonce, "a") }, ids(&[1, 2]), RANDOM).into();
+    let Ok(Outcome::CreateUpload(CreatedUpload { blob, .. })) = as_user(&mut machine, "eve", open(1)) else { panic!() };
+    let place = |group| PlaceGroup::new(allocate_request(blob, 1, group, 1), ids(&[1, 2])).into();
+    let groups = u32::try_from(UNREPORTED_BYTES_MAX / (16 * u64::from(CHUNK_BYTES_MAX))).unwrap();
+    (1..groups).for_each(|group| drop(as_user(&mut machine, "eve", place(group)).unwrap()));
+    assert_eq!(as_user(&mut machine, "eve", place(groups)), Err(Refusal::TooManyUploads));
+    assert_eq!(as_user(&mut machine, "eve", open(2)), Err(Refusal::TooManyUploads));
+    as_user(&mut machine, "bob", open(3)).unwrap();
+    as_user(&mut machine, "eve", AbortUpload { blob, nonce: None }.into()).unwrap();
+    as_user(&mut machine, "eve", open(2)).unwrap();
+}

@@ -1,0 +1,112 @@
+//! The sums over trees, and what they cost.
+
+use super::super::inode::usage;
+use super::super::record::TreeUsage;
+use super::super::tree::recount::check_usage;
+use super::super::tree::usage::{list_quotas, list_usage, show_usage, write_limits};
+use super::quota::bytes;
+use super::*;
+use crate::limit::{LIST_PAGE_MAX, RECOUNTED_ENTRIES_MAX};
+
+fn sums(machine: &Machine, text: &str) -> TreeUsage {
+    usage::of_tree(&machine.state, machine.inode(text)).unwrap()
+}
+
+#[test]
+fn a_directory_knows_the_sums_over_its_tree() {
+    let mut machine = Machine::checked();
+    let file = machine.store("a/b/file", 100).unwrap();
+    machine.send(Commit { size: 1000, ..write(&file, 0..10) }).unwrap();
+    machine.link(file.inode, "a/c/link").unwrap();
+    machine.set_quota("a/d", bytes(1));
+    let all = TreeUsage { files: 2, directories: 3, marked: 1, linked: 2, bytes: 1000, stored_bytes: 110 };
+    assert_eq!((sums(&machine, "a"), sums(&machine, "a/c")), (all, TreeUsage::FURTHER_LINK));
+    machine.remove("a/b/file");
+    assert_eq!(sums(&machine, "a"), TreeUsage { files: 1, directories: 2, linked: 0, ..all });
+}
+
+#[test]
+fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
+    let deep = "1/2/3/4/5/6/7/8/9/10";
+    let costs = |files: u32| {
+        let mut machine = Machine::with_nodes(3);
+        (0..files).for_each(|number| drop(machine.store(&format!("tree/{deep}/{number:04}"), 0).unwrap()));
+        machine.set_quota("target", bytes(9));
+        let steps: [&dyn Fn(&mut Machine); 3] = [
+            &|machine| machine.set_quota("tree", bytes(9)),
+            &|machine| drop(machine.once(whole(&format!("tree/{deep}/next"), Expect::Absent, 0)).unwrap()),
+            &|machine| drop(machine.once(move_of("tree", "target/tree")).unwrap()),
+        ];
+        steps.map(|step| {
+            machine.state.touched.set(0);
+            step(&mut machine);
+            machine.state.touched.get()
+        })
+    };
+    let few = costs(1);
+    assert_eq!(few, costs(1000));
+    assert!(few.iter().all(|keys| *keys <= 80), "{few:?}");
+}
+
+#[test]
+fn du_reads_no_files_and_lists_directories_in_pages() {
+    let mut machine = Machine::with_nodes(3);
+    for number in 0..=LIST_PAGE_MAX {
+        machine.store(&format!("top/{number}/file"), 0).unwrap();
+        machine.store(&format!("flat/{number}"), 0).unwrap();
+    }
+    machine.set_quota("top/7", bytes(9));
+    let list = |machine: &Machine, text, after| {
+        query(list_usage(&machine.state, &ListUsage { directory: machine.inode(text), after })).unwrap()
+    };
+    let first = list(&machine, "top", None);
+    let rest = list(&machine, "top", first.directories.last().map(|(_, usage)| usage.inode));
+    assert_eq!(
+        (first.more, first.directories.len() + rest.directories.len(), rest.more),
+        (true, LIST_PAGE_MAX + 1, false)
+    );
+    assert_eq!((&first.directories[7].0, first.directories[7].1.quota), (&"7".into(), bytes(9)));
+    machine.state.touched.set(0);
+    let shown = query(show_usage(&machine.state, &ShowUsage { target: by_name("flat") })).unwrap();
+    assert_eq!((shown.usage.files, list(&machine, "flat", None).directories), (LIST_PAGE_MAX as u64 + 1, vec![]));
+    assert!(machine.state.touched.get() < 20, "{:?}", machine.state.touched);
+}
+
+#[test]
+fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
+    let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(10) });
+    machine.set_quota("q/inner", bytes(80));
+    machine.store("q/a", 50).unwrap();
+    machine.create(CreateBlob { size_hint: Some(10), ..create_request(1, "q/inner/b") }, &[1, 2]).unwrap();
+    let quotas = query(write_limits(&machine.state, machine.inode("q/inner"))).unwrap().unwrap().quotas;
+    let cluster = Space { total_bytes: 9999, free_bytes: 999, files: 77, free_files: None, are_nodes_full: false };
+    assert_eq!(cluster.within(&[]), cluster);
+    assert_eq!(
+        cluster.within(&quotas),
+        Space { total_bytes: 80, free_bytes: 40, files: 3, free_files: Some(7), ..cluster }
+    );
+    let listed = list_quotas(&machine.state, &ListQuotas { after: None }, |_| Ok(true)).unwrap();
+    assert_eq!(Vec::from_iter(listed.quotas.iter().map(QuotaInfo::percent)), [60, 12]);
+}
+
+#[test]
+fn fsck_finds_wrong_sums_and_no_others_while_directories_change() {
+    let mut machine = Machine::with_nodes(3);
+    (0..RECOUNTED_ENTRIES_MAX).for_each(|number| drop(machine.store(&format!("large/{number}"), 0).unwrap()));
+    let file = machine.store("small/a", 5).unwrap();
+    machine.link(file.inode, "b").unwrap();
+    let empty = machine.make_directory(1, "small/empty").unwrap().inode;
+    let check = |machine: &mut Machine, between: fn(&mut Machine)| {
+        let first = check_usage(&machine.state, &CheckUsage { from: None }).unwrap();
+        between(machine);
+        let second = check_usage(&machine.state, &CheckUsage { from: Some(first.next.unwrap()) }).unwrap();
+        assert_eq!(second.next, None);
+        BTreeSet::from_iter([first.wrong, second.wrong].concat())
+    };
+    assert_eq!(check(&mut machine, |_| ()), BTreeSet::new());
+    assert_eq!(check(&mut machine, |machine| drop(machine.once(move_of("large/0", "large/z")))), BTreeSet::new());
+    let (large, small) = (machine.inode("large"), machine.inode("small"));
+    let drifted = sums(&machine, "large") + TreeUsage::FURTHER_LINK;
+    machine.tamper(|state| [large, empty].into_iter().for_each(|directory| USAGE.put(state, directory, &drifted)));
+    assert_eq!(check(&mut machine, |_| ()), [InodeId::ROOT, large, small, empty].into());
+}

@@ -1,0 +1,114 @@
+//! Answers requests about usage and quotas from the sums. Nothing below a directory is read.
+
+use super::{path, replication};
+use crate::id::InodeId;
+use crate::limit::LIST_PAGE_MAX;
+use crate::meta::inode::usage::{self, QuotaUsage};
+use crate::meta::inode::{inodes, mark, quota};
+use crate::meta::record::{Amount, InodeRecord, saturated};
+use crate::meta::state::{QUOTAS, SUBDIRECTORIES};
+use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
+use crate::model::Quota;
+use crate::wire::metadata::{
+    ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, Usage, UsagePage,
+};
+
+/// What applies to writes to a file or below a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriteLimits {
+    /// The quotas, nearest first.
+    pub quotas: Vec<QuotaInfo>,
+    /// The number of copies of new chunks.
+    pub copies: u8,
+}
+
+/// Returns the usage of a directory or file, and the quotas that apply to it.
+///
+/// # Errors
+/// [`NotFound`](crate::refusal::Refusal::NotFound) if there is no such directory or file.
+pub fn show_usage(view: &dyn StateReader, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
+    let (id, _, record) = path::resolve(view, None, &request.target)?;
+    Ok(TargetUsage { usage: of_inode(view, id, &record)?, quotas: quotas_above(view, id, &record)? })
+}
+
+/// Returns one page of the directories in a directory, with their usage.
+///
+/// # Errors
+/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone) if there is no such directory.
+pub fn list_usage(view: &dyn StateReader, request: &ListUsage) -> Result<UsagePage, MetadataError> {
+    let ListUsage { directory, after } = *request;
+    path::check_start(view, directory)?;
+    let (mut page, mut room) = (UsagePage { directories: Vec::new(), more: false }, PageBudget::new(u32::MAX));
+    let rows = SUBDIRECTORIES.range((directory, InodeId(0))..=(directory, InodeId(u64::MAX)));
+    let mut rows = rows.after_key(after.map(|after| (directory, after))).scan();
+    while let Some((key @ (_, id), ())) = rows.next(view)? {
+        let record = inodes::referred(view, id)?;
+        let name = record.first_link().ok_or_else(|| SUBDIRECTORIES.damaged(key))?.component.clone();
+        if !room.take(name.len()) {
+            page.more = true;
+            break;
+        }
+        page.directories.push((name, of_inode(view, id, &record)?));
+    }
+    Ok(page)
+}
+
+/// Returns one page of the quotas of the directories in the tree for which `is_shown` returns true.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn list_quotas(
+    view: &dyn StateReader,
+    request: &ListQuotas,
+    is_shown: impl Fn(InodeId) -> Result<bool, StateError>,
+) -> Result<QuotaPage, StateError> {
+    let rows = QUOTAS.range(..).after_key(request.after).rows(view, LIST_PAGE_MAX)?;
+    let (mut quotas, mut room, mut last) = (Vec::new(), PageBudget::new(u32::MAX), None);
+    for &(directory, quota) in &rows {
+        if inodes::referred(view, directory)?.links() > 0 && is_shown(directory)? {
+            let info = describe(view, directory, quota)?;
+            if !room.take(info.directory.len()) {
+                return Ok(QuotaPage { quotas, next: last });
+            }
+            quotas.push(info);
+        }
+        last = Some(directory);
+    }
+    Ok(QuotaPage { quotas, next: last.filter(|_| rows.len() == LIST_PAGE_MAX) })
+}
+
+/// Returns what applies to writes to a file or below a directory, or `None` if it does not exist.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn write_limits(view: &dyn StateReader, id: InodeId) -> Result<Option<WriteLimits>, MetadataError> {
+    let Some(record) = inodes::get(view, id)? else { return Ok(None) };
+    let copies = replication::of_inode(view, id, &record)?.copies;
+    Ok(Some(WriteLimits { quotas: quotas_above(view, id, &record)?, copies }))
+}
+
+fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Result<Usage, StateError> {
+    let sums = if record.directory().is_some() { usage::of_tree(view, inode)? } else { usage::of_inode(record) };
+    let [files, directories, bytes, stored_bytes] =
+        [sums.files, sums.directories, sums.bytes, sums.stored_bytes].map(saturated);
+    Ok(Usage { inode, files, directories, bytes, stored_bytes, quota: QUOTAS.get(view, inode)?.unwrap_or_default() })
+}
+
+fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Vec<QuotaInfo>, StateError> {
+    let (mut quotas, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
+    for (directory, quota) in quota::of_marked(view, &mark::of_inode(view, id, record)?)? {
+        let info = describe(view, directory, quota)?;
+        if !room.take(info.directory.len()) {
+            break;
+        }
+        quotas.push(info);
+    }
+    Ok(quotas)
+}
+
+fn describe(view: &dyn StateReader, inode: InodeId, quota: Quota) -> Result<QuotaInfo, StateError> {
+    let (QuotaUsage { used, reserved }, charges) = (QuotaUsage::read(view, inode)?, usage::charges(view, inode)?);
+    let shown = |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
+    let [used, reserved, trash] = [used, reserved, charges.trash + charges.purged].map(shown);
+    Ok(QuotaInfo { inode, directory: quota::directory_name(view, inode)?, quota, used, reserved, trash })
+}

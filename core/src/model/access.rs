@@ -1,0 +1,297 @@
+//! Users, groups, and the rights that they have on directories.
+
+use super::{FileTarget, Quota};
+use crate::id::InodeId;
+use crate::limit::{EVENT_NAME_BYTES_MAX, PRINCIPAL_NAME_BYTES_MAX};
+use crate::name::{FileName, NameBytes};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::{BitAnd, BitOr};
+use std::str::FromStr;
+
+/// The built-in group of all users.
+pub const EVERYONE: &str = "everyone";
+/// The built-in group of callers without a certificate. No client of the cluster belongs to it.
+pub const ANONYMOUS: &str = "anonymous";
+/// The built-in group whose members see the state of the cluster.
+pub const OBSERVERS: &str = "observers";
+
+/// One thing that a grant allows in a directory and below it. No right includes another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Right {
+    /// To see names.
+    List,
+    /// To read files.
+    Read,
+    /// To create, change and delete files and directories.
+    Write,
+    /// To change grants and redundancy, to purge, and to set the quotas of directories below.
+    Manage,
+}
+
+impl Right {
+    /// All rights, in the order in which they are shown.
+    pub const ALL: [Right; 4] = [Right::List, Right::Read, Right::Write, Right::Manage];
+
+    /// Returns the name of the right, such as `read`.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Right::List => "list",
+            Right::Read => "read",
+            Right::Write => "write",
+            Right::Manage => "manage",
+        }
+    }
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.word())
+    }
+}
+
+/// A set of rights. Its text is a list such as `list,read`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rights(u8);
+
+impl Rights {
+    /// The empty set.
+    pub const NONE: Rights = Rights(0);
+    /// The set of all rights.
+    pub const ALL: Rights = Rights((1 << Right::ALL.len()) - 1);
+
+    /// Returns true if the set has this right.
+    #[must_use]
+    pub fn has(self, right: Right) -> bool {
+        self & right.into() != Rights::NONE
+    }
+
+    /// Returns true if the set has no right.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self == Rights::NONE
+    }
+
+    /// Returns the rights of this set that are not in `other`.
+    #[must_use]
+    pub fn without(self, other: Rights) -> Rights {
+        Rights(self.0 & !other.0)
+    }
+
+    /// Returns the rights in the order of [`Right::ALL`].
+    pub fn iter(self) -> impl Iterator<Item = Right> {
+        Right::ALL.into_iter().filter(move |right| self.has(*right))
+    }
+}
+
+impl From<Right> for Rights {
+    fn from(right: Right) -> Rights {
+        Rights(1 << right as u8)
+    }
+}
+
+impl BitOr for Rights {
+    type Output = Rights;
+
+    fn bitor(self, other: Rights) -> Rights {
+        Rights(self.0 | other.0)
+    }
+}
+
+impl BitOr for Right {
+    type Output = Rights;
+
+    fn bitor(self, other: Right) -> Rights {
+        Rights::from(self) | other.into()
+    }
+}
+
+impl BitAnd for Rights {
+    type Output = Rights;
+
+    fn bitand(self, other: Rights) -> Rights {
+        Rights(self.0 & other.0)
+    }
+}
+
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words: Vec<&str> = self.iter().map(Right::word).collect();
+        if words.is_empty() { f.pad("none") } else { f.pad(&words.join(",")) }
+    }
+}
+
+impl fmt::Debug for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Error: a text is not a list of rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected all, or some of list, read, write and manage, with commas between them")]
+pub struct InvalidRights;
+
+impl FromStr for Rights {
+    type Err = InvalidRights;
+
+    fn from_str(text: &str) -> Result<Rights, InvalidRights> {
+        text.split(',').try_fold(Rights::NONE, |rights, word| match word {
+            "all" => Ok(Rights::ALL),
+            _ => Ok(rights | Right::ALL.into_iter().find(|right| right.word() == word).ok_or(InvalidRights)?.into()),
+        })
+    }
+}
+
+/// Who gets a grant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Principal {
+    /// The client with this name in its certificate.
+    User(String),
+    /// The members of this group.
+    Group(String),
+}
+
+impl Principal {
+    /// Returns true if a user or group can have this name.
+    #[must_use]
+    pub fn is_name(name: &str) -> bool {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        (1..=PRINCIPAL_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+    }
+
+    /// Returns the name of the user or group.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Principal::User(name) | Principal::Group(name)) = self;
+        name
+    }
+
+    /// Returns `user` or `group`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Principal::User(_) => "user",
+            Principal::Group(_) => "group",
+        }
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind(), self.name().escape_debug())
+    }
+}
+
+/// Adds a user, so that it can be a member of groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddUser {
+    /// The name in the certificates of the user.
+    pub name: String,
+    /// A directory on which the user gets all rights.
+    pub home: Option<Home>,
+}
+
+/// The directory of a new user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Home {
+    /// Its name. It is created if it does not exist.
+    pub directory: FileName,
+    /// Its quota. Without any limit, an existing directory keeps its own.
+    pub quota: Quota,
+}
+
+impl From<FileName> for Home {
+    fn from(directory: FileName) -> Home {
+        Home { directory, quota: Quota::default() }
+    }
+}
+
+/// Removes a user from all groups, and revokes the name for good. It need not have been added. Its files stay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveUser {
+    /// The name of the user.
+    pub name: String,
+}
+
+/// Adds users to a group, or removes them. A group exists while it has members. Returns the users for whom this is a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetMembership {
+    /// The name of the group.
+    pub group: String,
+    /// At most [`CHANGED_MEMBERS_MAX`](crate::limit::CHANGED_MEMBERS_MAX) users.
+    pub users: Vec<String>,
+    /// True to add the users, and false to remove them.
+    pub is_member: bool,
+}
+
+/// Changes the rights that a user or group has on a directory. A grant without rights is removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeGrant {
+    /// The directory.
+    pub directory: FileTarget,
+    /// Whose grant is changed.
+    pub principal: Principal,
+    /// The rights that the grant gets.
+    pub added: Rights,
+    /// The rights that the grant loses, even if they are in `added`.
+    pub removed: Rights,
+}
+
+/// The result of [`ChangeGrant`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedGrant {
+    /// The directory.
+    pub place: EventPlace,
+    /// The rights of the grant before the change.
+    pub before: Rights,
+    /// The rights of the grant after the change.
+    pub after: Rights,
+}
+
+/// The file or directory that an event is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventPlace {
+    /// Its identity.
+    pub inode: InodeId,
+    /// The start of the whole name that it had then; empty for the root. Absent if the reader may not see it.
+    pub name: Option<NameBytes>,
+}
+
+impl EventPlace {
+    /// Describes an inode with this whole name. A long name is cut, and then ends with `...`.
+    #[must_use]
+    pub fn new(inode: InodeId, name: &[u8]) -> EventPlace {
+        let cut = |start| NameBytes::concat(&[start, b"..."]);
+        let start = name.get(..EVENT_NAME_BYTES_MAX).filter(|start| start.len() < name.len());
+        EventPlace { inode, name: Some(start.map_or_else(|| name.into(), cut)) }
+    }
+}
+
+impl fmt::Display for EventPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => name.or_root().fmt(f),
+            None => FileName::of_nameless(self.inode).fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rights_are_written_as_a_list() {
+        assert_eq!("write,list".parse(), Ok(Right::List | Right::Write));
+        assert_eq!("all".parse::<Rights>().unwrap().to_string(), "list,read,write,manage");
+        assert_eq!(["", "read,", "rw", "none"].map(str::parse::<Rights>), [Err(InvalidRights); 4]);
+    }
+
+    #[test]
+    fn the_name_in_an_event_is_short() {
+        let length = |bytes| EventPlace::new(InodeId(7), &vec![b'x'; bytes]).to_string().len();
+        assert_eq!([0, EVENT_NAME_BYTES_MAX, 9999].map(length), [1, EVENT_NAME_BYTES_MAX, EVENT_NAME_BYTES_MAX + 3]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Limits the small files that each user has prepared and not stored. The metadata does not know their chunks, so no quota does.
+//!
+//! Only the memory of the leader has them. A new leader starts without any.
+
+use crate::id::BlobNumber;
+use crate::limit::{PREPARED_BLOBS_MAX, SMALL_FILE_MS};
+use crate::refusal::Refusal;
+use crate::time::ClusterTime;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The prepared blobs of each user, and until when each can be stored.
+#[derive(Debug, Default)]
+pub struct PreparedBlobs {
+    users: BTreeMap<String, BTreeMap<BlobNumber, ClusterTime>>,
+    /// When the users without any are removed next.
+    next_sweep: ClusterTime,
+}
+
+impl PreparedBlobs {
+    /// Records that a user gets a blob now.
+    ///
+    /// # Errors
+    /// [`Refusal::TooManyUploads`] if the user has [`PREPARED_BLOBS_MAX`] already.
+    pub fn handle_prepared(&mut self, now: ClusterTime, user: &str, blob: BlobNumber) -> Result<(), Refusal> {
+        let until = now.plus(Duration::from_millis(SMALL_FILE_MS));
+        if now >= self.next_sweep {
+            self.users.retain(|_, blobs| blobs.values().any(|until| *until >= now));
+            self.next_sweep = until;
+        }
+        let blobs = self.users.entry(user.to_owned()).or_default();
+        // The numbers rise with the time.
+        while blobs.first_key_value().is_some_and(|(_, until)| *until < now) {
+            blobs.pop_first();
+        }
+        if blobs.len() >= PREPARED_BLOBS_MAX {
+            return Err(Refusal::TooManyUploads);
+        }
+        blobs.insert(blob, until);
+        Ok(())
+    }
+
+    /// Records that a commit has stored a blob.
+    pub fn handle_stored(&mut self, user: &str, blob: BlobNumber) {
+        if let Some(blobs) = self.users.get_mut(user) {
+            blobs.remove(&blob);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_gets_more_blobs_when_others_are_stored_or_have_expired() {
+        let (mut prepared, mut numbers) = (PreparedBlobs::default(), 0..);
+        let mut fitting = |prepared: &mut PreparedBlobs, now, user| {
+            let fits = |number: &u64| prepared.handle_prepared(ClusterTime(now), user, BlobNumber(*number)).is_ok();
+            numbers.by_ref().take_while(fits).count()
+        };
+        assert_eq!([fitting(&mut prepared, 0, "eve"), fitting(&mut prepared, 0, "bob")], [PREPARED_BLOBS_MAX; 2]);
+        prepared.handle_stored("eve", BlobNumber(7));
+        assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
+        assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
+        assert_eq!(prepared.users.len(), 1);
+    }
+}

@@ -1,0 +1,74 @@
+//! The file in which a storage node keeps the revocation list.
+//!
+//! It has a CRC32C (little-endian) of the rest, a version byte, and the signed pages in postcard. It is replaced as a whole.
+//! All functions block the thread.
+
+use crate::disk::Disk;
+use dfs_core::checksum::crc32c;
+use dfs_core::encoding;
+use dfs_core::wire::membership::SignedRevocations;
+use std::io::{self, IoSlice};
+
+const PATH: &str = "revocations";
+const UNFINISHED: &str = "revocations.tmp";
+const VERSION: u8 = 1;
+/// A longer file is damaged. A full list of the longest names has a tenth of this.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// Reads the pages. There are none if the file does not exist.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`] if the file is damaged, and the errors of the disk.
+pub fn load(disk: &dyn Disk) -> io::Result<Vec<SignedRevocations>> {
+    let file = match disk.open(PATH, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        file => file?,
+    };
+    let mut bytes = vec![0; file.length()?.min(BYTES_MAX) as usize];
+    file.read_at(0, &mut bytes)?;
+    decode(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<SignedRevocations>> {
+    let (_, content) = bytes.split_first_chunk().filter(|(crc, content)| **crc == crc32c(content).to_le_bytes())?;
+    encoding::decode(content.strip_prefix(&[VERSION])?).ok()
+}
+
+/// Replaces the pages atomically and durably.
+///
+/// # Errors
+/// The errors of the disk.
+pub fn save(disk: &dyn Disk, pages: &[SignedRevocations]) -> io::Result<()> {
+    let content = encoding::encode_after(&[VERSION], &pages);
+    let file = disk.open(UNFINISHED, true)?;
+    file.set_length(0)?;
+    file.write_at(0, &[IoSlice::new(&crc32c(&content).to_le_bytes()), IoSlice::new(&content)])?;
+    file.sync_data()?;
+    disk.rename(UNFINISHED, PATH)?;
+    disk.sync_directory("")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::directory::DirectoryDisk;
+    use dfs_core::model::Revoked;
+    use dfs_core::wire::membership::CertifiedSignature;
+
+    #[test]
+    fn pages_are_read_as_they_were_saved_and_damage_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DirectoryDisk::open(directory.path()).unwrap();
+        assert_eq!(load(&disk).unwrap(), []);
+        let signature = CertifiedSignature { chain: vec![vec![1]], bytes: vec![2] };
+        let pages = [SignedRevocations { entries: vec![Revoked::User("bob".to_owned())], signature }];
+        save(&disk, &pages).unwrap();
+        assert_eq!(load(&disk).unwrap(), pages);
+        let bytes = std::fs::read(directory.path().join(PATH)).unwrap();
+        for place in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[place] ^= 1;
+            assert_eq!((decode(&damaged), decode(&bytes[..place])), (None, None));
+        }
+    }
+}

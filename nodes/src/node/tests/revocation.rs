@@ -1,0 +1,225 @@
+//! Revoked keys and removed nodes, on whole nodes.
+
+use super::*;
+use dfs_core::id::{KeyId, StoreId};
+use dfs_core::wire::NodeAddress;
+use dfs_core::wire::membership::{CheckInventory, FetchRevocations, ReturnRevocations, SignedRevocations};
+use dfs_core::wire::metadata::{
+    AddMetadataNode, ChangeSettings, DescribeNode, ForwardRequest, ListRevocations, NodeMode, ReadBackup,
+    RemoveMetadataNode, RevokeKey, Revoked, ServeForwarded, SetNodeMode, ShowTime,
+};
+use dfs_engine::raft::RecoverySource;
+use dfs_transport::leader::{MetadataLeader, Patience};
+use dfs_transport::peers::{CertificateFault, UnreachableReason};
+use std::collections::BTreeSet;
+
+/// A peer with its own key and connections.
+struct Sender(Endpoint);
+
+impl Sender {
+    fn new(cluster: &TestCluster, role: Role, name: &str) -> Sender {
+        let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
+        Sender(Endpoint::bind(&cluster.world, cluster.identity(role, name), settings).unwrap())
+    }
+
+    /// Sends a request to one node. It is repeated only if the node has not decided.
+    async fn call<R: Request>(&self, role: Role, to: &Node, request: &R) -> Result<R::Reply, CallError> {
+        let (to, end) = (Destination { address: to.address(), role, node: None }, Instant::now() + PATIENCE);
+        loop {
+            match self.0.peers().call(&to, ConnectionClass::Control, request, end).await {
+                Err(error) if error.is_retryable() && Instant::now() < end => sleep(Duration::from_millis(20)).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Sends a request to the leader among `nodes`.
+    async fn ask<R: Request>(&self, nodes: &[&Node], request: &R) -> Result<R::Reply, CallError> {
+        let seeds = nodes.iter().map(|node| node.address().into()).collect();
+        MetadataLeader::new(self.0.clone(), seeds, Patience::only(PATIENCE)).call(request, |_| PATIENCE).await
+    }
+
+    /// Waits until a node refuses the connections of this peer for this reason, or accepts them.
+    async fn wait_for(&self, role: Role, to: &Node, fault: Option<CertificateFault>) {
+        let expected = fault.map(|fault| CallError::Unreachable(UnreachableReason::OwnCertificate(fault)));
+        until("the node has decided", async || self.call(role, to, &DescribeNode {}).await.err() == expected).await;
+    }
+}
+
+async fn until(what: &str, mut is_met: impl AsyncFnMut() -> bool) {
+    let end = Instant::now() + 2 * PATIENCE;
+    while !is_met().await {
+        assert!(Instant::now() < end, "never: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn refused<T>(refusal: Refusal) -> Result<T, CallError> {
+    Err(CallError::Refused(refusal))
+}
+
+fn metadata_settings(cluster: &TestCluster, node: u64, listen: SocketAddr) -> NodeSettings {
+    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    NodeSettings { listen, ..cluster.settings(role, node) }
+}
+
+/// Tests promise A120 (`docs/PROMISES.md`).
+#[tokio::test]
+async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery() {
+    let mut cluster = TestCluster::new();
+    let (metadata, storage) = (cluster.metadata_node().await, cluster.storage_node(1).await);
+    let [admin, thief, laptop] = ["root", "alice", "alice"].map(|name| Sender::new(&cluster, Role::Admin, name));
+    let (stolen, revoked) = (thief.0.key_id(), Some(CertificateFault::Revoked));
+    cluster.client().wait_for_storage(1).await;
+    let (mut backup, mut position) = (Vec::new(), None);
+    while backup.is_empty() || position.is_some() {
+        let page = admin.ask(&[&metadata], &ReadBackup { position }).await.unwrap();
+        backup.extend(page.bytes);
+        position = page.next;
+    }
+    thief.wait_for(Role::Storage, &storage, None).await;
+    thief.ask(&[&metadata], &ShowTime {}).await.unwrap();
+
+    let own = key(1).of(RevokeKey { key: admin.0.key_id() });
+    assert_eq!(admin.ask(&[&metadata], &own).await, refused(Refusal::OwnAccess));
+    assert_eq!(admin.ask(&[&metadata], &key(2).of(RevokeKey { key: stolen })).await, Ok(true));
+    assert_eq!(thief.ask(&[&metadata], &ShowTime {}).await, refused(Refusal::Revoked));
+    let request = ForwardRequest::new(&ShowTime {});
+    let forwarded = ServeForwarded { client: "alice".to_owned(), is_admin: true, key: stolen, request };
+    let follower = Sender::new(&cluster, Role::Metadata, "2");
+    assert_eq!(follower.ask(&[&metadata], &forwarded).await, refused(Refusal::Revoked));
+    thief.wait_for(Role::Storage, &storage, revoked).await;
+    laptop.ask(&[&metadata], &ShowTime {}).await.expect("the other key of this name");
+
+    // A storage node can return only what a metadata node has signed.
+    let liar = Sender::new(&cluster, Role::Storage, "1");
+    let page = liar.ask(&[&metadata], &FetchRevocations { first: 0 }).await.unwrap();
+    let entries = vec![Revoked::Key(KeyId([1; 16]))];
+    let own = liar.0.sign(&SignedRevocations::message(liar.0.cluster().unwrap().id, &entries)).unwrap();
+    for signature in [page.signature, own] {
+        let forged = ReturnRevocations(SignedRevocations { entries: entries.clone(), signature });
+        assert_eq!(liar.ask(&[&metadata], &forged).await, refused(Refusal::NotPermitted));
+    }
+
+    let data = |name: &str| cluster.directory.path().join(name);
+    until("the list is saved", async || data("storage-1/revocations").exists()).await;
+    let address = storage.address();
+    storage.stop().await;
+    metadata.stop().await;
+    let storage = cluster.storage_node_at(1, address).await;
+    thief.wait_for(Role::Storage, &storage, revoked).await;
+
+    std::fs::write(data("old.backup"), backup).unwrap();
+    let source: RecoverySource = crate::recovery::find_backup(&data("old.backup")).unwrap();
+    let settings = NodeSettings { data: data("recovered"), ..metadata_settings(&cluster, 1, cluster.metadata) };
+    let environment = Environment {
+        world: World::production("recovery"),
+        identity: cluster.identity(Role::Metadata, "1"),
+        disk: Arc::new(DirectoryDisk::open(&settings.data).unwrap()),
+        stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
+        machine: None,
+    };
+    crate::recovery::recover(&settings, environment, source, BTreeSet::new()).await.unwrap().unwrap();
+    let metadata = cluster.start(settings).await;
+    thief.wait_for(Role::Metadata, &metadata, revoked).await;
+    assert_eq!(admin.ask(&[&metadata], &ListRevocations { first: 0 }).await, Ok(vec![Revoked::Key(stolen)]));
+    storage.stop().await;
+    metadata.stop().await;
+}
+
+/// Tests promises A121 and A123 (`docs/PROMISES.md`).
+#[tokio::test]
+async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() {
+    let (cluster, metadata, mut storage, client) = TestCluster::serving().await;
+    storage.push(cluster.storage_node(4).await);
+    client.wait_for_storage(4).await;
+    let (admin, leader) = (Sender::new(&cluster, Role::Admin, "root"), [&metadata]);
+    let senders = [(Role::Storage, "1"), (Role::Storage, "4"), (Role::Storage, "9"), (Role::Client, "alice")];
+    let [first, others @ ..] = senders.map(|(role, name)| Sender::new(&cluster, role, name));
+    let backup = async |sender: &Sender| sender.ask(&leader, &ReadBackup { position: None }).await.map(drop);
+    until("node 1 is chosen", async || backup(&first).await.is_ok()).await;
+    for other in &others {
+        until("others are not", async || backup(other).await == refused(Refusal::NotPermitted)).await;
+    }
+
+    let set_mode = |id, mode| key(id).of(SetNodeMode { node: NodeId(1), mode });
+    admin.ask(&leader, &set_mode(1, NodeMode::Removed)).await.unwrap();
+    assert_eq!(backup(&first).await, refused(Refusal::NotPermitted));
+    let register = Register {
+        position: None,
+        location: Default::default(),
+        boot: BootId(1),
+        store: StoreId(1),
+        may_replace: true,
+        cluster: None,
+        address: first.0.local_address().unwrap(),
+        load: Default::default(),
+    };
+    assert_eq!(first.ask(&leader, &register).await, refused(Refusal::NodeRemoved));
+    let inventory = CheckInventory { after: None, records: Vec::new(), is_last: true };
+    assert_eq!(first.ask(&leader, &inventory).await, refused(Refusal::NodeRemoved));
+    let removed = storage.remove(0);
+    let why = tokio::time::timeout(PATIENCE, removed.ended()).await.expect("it ends").to_string();
+    assert!(why.contains("nodes activate"), "{why}");
+    removed.stop().await;
+    admin.ask(&leader, &set_mode(2, NodeMode::Active)).await.unwrap();
+    std::fs::remove_dir_all(cluster.directory.path().join("storage-1")).unwrap();
+    let address = client.call(&ListNodes { after: None }).await.unwrap().storage[0].address.address;
+    storage.push(cluster.storage_node_at(1, address).await);
+    until("it has joined again", async || first.ask(&leader, &inventory).await.is_ok()).await;
+    for node in storage.into_iter().chain([metadata]) {
+        node.stop().await;
+    }
+}
+
+/// Tests promise A121 (`docs/PROMISES.md`).
+#[tokio::test]
+async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_node_that_was_away() {
+    let cluster = TestCluster::new();
+    let mut nodes = Vec::new();
+    for node in 1..=4 {
+        nodes.push(cluster.start(metadata_settings(&cluster, node, cluster.metadata)).await);
+    }
+    let members: BTreeMap<_, _> = (1..).map(NodeId).zip(nodes.iter().map(Node::address)).collect();
+    let new = InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
+    until("the cluster exists", async || {
+        matches!(nodes[0].initialise(new.clone()).await, Ok(_) | Err(InitialiseError::AlreadyInitialised))
+    })
+    .await;
+    let Ok([first, second, third, fourth]) = <[Node; 4]>::try_from(nodes) else { unreachable!() };
+    let (admin, removed) = (Sender::new(&cluster, Role::Admin, "root"), Sender::new(&cluster, Role::Metadata, "4"));
+    removed.wait_for(Role::Metadata, &third, None).await;
+    let remove = key(1).of(RemoveMetadataNode { node: NodeId(4) });
+    until("it is removed", async || admin.ask(&[&first, &second], &remove).await.is_ok()).await;
+    for node in [&first, &second, &third] {
+        removed.wait_for(Role::Metadata, node, Some(CertificateFault::Removed)).await;
+    }
+    let change = key(2).of(ChangeSettings { changes: vec!["heartbeat_interval_ms=2s".parse().unwrap()] });
+    until("it cannot change settings", async || {
+        let outcome = removed.ask(&[&first, &second, &third], &change).await;
+        outcome.expect_err("a refusal") == UnreachableReason::OwnCertificate(CertificateFault::Removed).into()
+    })
+    .await;
+
+    third.stop().await;
+    let add = key(3).of(AddMetadataNode { node: NodeAddress { node: NodeId(4), address: fourth.address() } });
+    until("it is added", async || admin.ask(&[&first, &second], &add).await.is_ok()).await;
+    until("it has a vote", async || {
+        let nodes = admin.ask(&[&first, &second], &ListNodes { after: None }).await;
+        nodes.is_ok_and(|nodes| nodes.metadata.iter().filter(|node| node.votes).count() == 4)
+    })
+    .await;
+    removed.ask(&[&first, &second], &change).await.unwrap();
+
+    // Two of four nodes elect no leader. So only the word of the second node shows that the fourth is a member.
+    for node in [fourth, first, second] {
+        node.stop().await;
+    }
+    let start = async |node| cluster.start(metadata_settings(&cluster, node, members[&NodeId(node)])).await;
+    let third = start(3).await;
+    removed.wait_for(Role::Metadata, &third, Some(CertificateFault::Removed)).await;
+    let second = start(2).await;
+    removed.wait_for(Role::Metadata, &third, None).await;
+    second.stop().await;
+    third.stop().await;
+}

@@ -1,0 +1,92 @@
+//! Promises 130 to 133: `du`, quotas, and unfinished uploads.
+
+use crate::cluster::{Cluster, CommandResult, bytes, wait_until};
+use crate::metrics::{metrics, sample};
+use serde_json::{Value, json};
+use std::fs;
+use std::io::Write;
+use std::process::{Child, Stdio};
+
+const KIB: usize = 1024;
+
+/// Runs a command line whose arguments have no spaces.
+fn run(cluster: &Cluster, line: &str) -> CommandResult {
+    cluster.run(&Vec::from_iter(line.split(' ')))
+}
+
+/// Returns one field of each line that a command prints with `--json`.
+fn column(cluster: &Cluster, line: &str, field: &str) -> Value {
+    let lines = run(cluster, &format!("{line} --json")).succeeds().stdout;
+    lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
+}
+
+fn from_pipe(cluster: &Cluster, name: &str) -> Child {
+    let mut upload = cluster.command(&["upload", "-f", "-", "-n", name, "--chunk-size", "64KiB"]);
+    upload.stdin(Stdio::piped()).spawn().unwrap()
+}
+
+#[test]
+fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
+    let cluster = Cluster::shared();
+    let scratch = cluster.scratch();
+    let [small, large] = [("small", 60 * KIB), ("large", 5000 * KIB)].map(|(name, size)| {
+        fs::write(scratch.path().join(name), bytes(size, 1)).unwrap();
+        scratch.path().join(name)
+    });
+    cluster.upload(&small, "limited/x/a").succeeds();
+    cluster.put("limited/y/deep/b", &[1; 7]);
+    assert_eq!(column(&cluster, "du limited -d 1", "name"), json!(["limited/x/", "limited/y/", "limited/"]));
+    assert_eq!(column(&cluster, "du limited limited/y/deep/b", "stored_bytes"), json!([60 * KIB + 7, 7]));
+    run(&cluster, "du limited/none").fails(3, "no such file or directory");
+
+    let set = run(&cluster, "quota limited/x --bytes 100KiB --files 2").succeeds();
+    assert!(set.stdout.contains("60 KiB of 100 KiB") && set.stdout.contains("1 of 2"), "{}", set.stdout);
+    let refusal = "the quota of limited/x/ is exceeded: 60 KiB of 100 KiB used";
+    cluster.upload(&small, "limited/x/b").fails(12, refusal);
+    cluster.upload(&large, "limited/x/b").fails(12, refusal);
+    run(&cluster, "copy dfs:limited/x/a dfs:limited/x/b").fails(12, refusal);
+    run(&cluster, "move limited/y limited/x/y").fails(12, "1 of 2 files and directories used, and 3 more needed");
+    run(&cluster, "quota limited/x/a --files 1").fails(6, "is a file");
+    run(&cluster, "quota limited/none --files 1").fails(3, "no such");
+
+    let id = &column(&cluster, "quota limited/x", "id")[0];
+    wait_until("the leader has metrics of the quota", || {
+        let page = metrics(&cluster.address(&cluster.leader()));
+        sample(&page, &format!("dfs_quota_used_bytes{{inode=\"{id}\"}}")) == Some(61_440.0)
+    });
+    let changed = || run(&cluster, "events").stdout.contains("the quota of limited/x from none to 100 KiB and 2 files");
+    wait_until("an event names the change", changed);
+    assert!(run(&cluster, "quota").succeeds().stdout.contains("limited/x/"));
+
+    run(&cluster, "delete limited/x/a").succeeds();
+    cluster.upload(&small, "limited/x/b").succeeds();
+    assert!(run(&cluster, "quota limited/x --none").succeeds().stderr.contains("no quota applies"));
+    cluster.upload(&large, "limited/x/c").succeeds();
+    // Files of other tests may lack copies, so the exit code can differ from 0.
+    let checked: Value = serde_json::from_str(&run(&cluster, "fsck --json").stdout).unwrap();
+    assert_eq!(checked["wrong_usage"], json!([]));
+}
+
+#[test]
+fn an_upload_reserves_its_room_until_it_is_aborted_by_a_user_or_by_its_client() {
+    let cluster = Cluster::shared();
+    run(&cluster, "mkdir reserved").succeeds();
+    run(&cluster, "quota reserved --bytes 1MiB --files 1").succeeds();
+    let uploads = || column(&cluster, "quota reserved", "reserved_files");
+
+    let mut waiting = from_pipe(&cluster, "reserved/waiting");
+    waiting.stdin.as_mut().unwrap().write_all(&bytes(200 * KIB, 1)).unwrap();
+    wait_until("the upload is open", || uploads() == json!([1]));
+    run(&cluster, "mkdir reserved/d").fails(12, "dfs-cli abort");
+    run(&cluster, "abort reserved/wait").fails(3, "no unfinished upload");
+    run(&cluster, "abort reserved/waiting").succeeds();
+    assert_eq!(uploads(), json!([0]));
+    drop(waiting.stdin.take());
+    CommandResult::wait(waiting).fails(6, "is gone");
+
+    let mut endless = from_pipe(&cluster, "reserved/endless");
+    let (mut pipe, block) = (endless.stdin.take().unwrap(), bytes(1024 * KIB, 2));
+    assert!((0..64).any(|_| pipe.write_all(&block).is_err()), "the upload ends before its pipe");
+    CommandResult::wait(endless).fails(12, "the quota of reserved/ is exceeded");
+    wait_until("the client has aborted its upload", || uploads() == json!([0]));
+}

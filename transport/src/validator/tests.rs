@@ -1,0 +1,121 @@
+use super::*;
+use crate::endpoint::{Endpoint, EndpointSettings};
+use crate::exchange::CallError;
+use crate::fixture::{Echo, Fixture, bind, echo, eventually, loopback, serve, storage, within};
+use crate::peers::{ConnectionClass, Destination};
+use crate::world::World;
+use dfs_core::id::ClusterId;
+use dfs_core::refusal::Refusal;
+use dfs_core::time::WallTime;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+async fn call(from: &Endpoint, to: &Destination) -> Result<(), CallError> {
+    from.peers().call(to, ConnectionClass::Control, &Echo(Vec::new()), within(10)).await.map(drop)
+}
+
+async fn connect(from: &Endpoint, to: &Destination) -> quinn::Connection {
+    from.peers().connection(to, ConnectionClass::Control).await.unwrap()
+}
+
+/// Waits until the peer has closed a connection, and returns its reason.
+async fn end(connection: &quinn::Connection) -> UnreachableReason {
+    eventually("the connection is closed", || connection.close_reason().is_some()).await;
+    UnreachableReason::of_lost(connection)
+}
+
+fn refused(fault: CertificateFault) -> Result<(), CallError> {
+    Err(CallError::Unreachable(UnreachableReason::OwnCertificate(fault)))
+}
+
+#[tokio::test]
+async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to() {
+    let fixture = Fixture::new();
+    let server = fixture.echo_server(1);
+    let to = storage(1, &server);
+    let peers = [
+        (Role::Client, "alice"),
+        (Role::Client, "7"),
+        (Role::Admin, "7"),
+        (Role::Client, "alice"),
+        (Role::Storage, "7"),
+    ];
+    let peers = peers.map(|(role, name)| fixture.endpoint(role, name));
+    let mut connections = Vec::new();
+    for peer in &peers {
+        connections.push(connect(peer, &to).await);
+    }
+    let entries = [Revoked::Key(peers[0].key_id()), Revoked::User("7".to_owned()), Revoked::Member(NodeId(7))];
+    server.validator().revoke(&entries);
+    for (peer, connection) in peers.iter().zip(&connections).take(3) {
+        assert_eq!(end(connection).await, UnreachableReason::OwnCertificate(CertificateFault::Revoked));
+        assert_eq!(call(peer, &to).await, refused(CertificateFault::Revoked));
+    }
+    for (peer, connection) in peers.iter().zip(&connections).skip(3) {
+        assert_eq!((call(peer, &to).await, connection.close_reason()), (Ok(()), None));
+    }
+    peers[4].validator().revoke(&[Revoked::Key(server.key_id())]);
+    let reason = UnreachableReason::PeerCertificate(CertificateFault::Revoked);
+    assert_eq!(call(&peers[4], &to).await, Err(CallError::Unreachable(reason)), "nothing is sent to a revoked server");
+}
+
+#[tokio::test]
+async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
+    let fixture = Fixture::new();
+    let (server, node) = (fixture.echo_server(1), fixture.endpoint(Role::Metadata, "3"));
+    let (to, members) = (storage(1, &server), BTreeSet::from([NodeId(3)]));
+    server.validator().set_members(members.clone());
+    server.validator().revoke(&[Revoked::Member(NodeId(3))]);
+    let connection = connect(&node, &to).await;
+    server.validator().set_members(BTreeSet::new());
+    assert_eq!(end(&connection).await, UnreachableReason::OwnCertificate(CertificateFault::Removed));
+    assert_eq!(call(&node, &to).await, refused(CertificateFault::Removed));
+    timeout(CHECK_INTERVAL, server.validator().refused_member()).await.unwrap();
+    serve(&fixture.world, &node, echo);
+    call(&server, &Destination { role: Role::Metadata, ..storage(3, &node) }).await.expect("it can be added again");
+    server.validator().set_members(members);
+    call(&fixture.endpoint(Role::Metadata, "3"), &to).await.unwrap();
+}
+
+/// A wall clock that only the test moves.
+struct SetClock(AtomicU64);
+
+impl WallClock for SetClock {
+    fn now(&self) -> WallTime {
+        WallTime(self.0.load(Ordering::Relaxed))
+    }
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_its_certificate_and_a_renewed_one_takes_over_before() {
+    let fixture = Fixture::new();
+    let old = fixture.identity(Role::Client, "alice");
+    let (expires, last_moment) = (old.expires(), WallTime(old.expires().0 - 20));
+    let clock = Arc::new(SetClock(last_moment.0.into()));
+    let world = World { wall_clock: clock.clone(), ..fixture.world.clone() };
+    let server = bind(&world, fixture.identity_at(Role::Storage, "1", last_moment));
+    serve(&world, &server, echo);
+    let (client, to) = (bind(&world, old.clone()), storage(1, &server));
+    let mut unfinished =
+        client.peers().open(&to, ConnectionClass::Control, &Echo(Vec::new()), within(10)).await.unwrap();
+    unfinished.receive_message::<Echo>().await.unwrap();
+    let first = connect(&client, &to).await;
+    assert!(old.renew(&fixture.identity_at(Role::Client, "alice", last_moment), last_moment).unwrap());
+    let second = connect(&client, &to).await;
+    assert_eq!(first.close_reason(), None, "running requests can finish");
+    clock.0.store(expires.0, Ordering::Relaxed);
+    assert_eq!(end(&first).await, UnreachableReason::OwnCertificate(CertificateFault::Expired));
+    assert_eq!((call(&client, &to).await, second.close_reason()), (Ok(()), None));
+}
+
+#[tokio::test]
+async fn a_client_refuses_another_cluster_than_the_one_that_it_expects() {
+    let fixture = Fixture::new();
+    let server = fixture.echo_server(1);
+    server.set_cluster(ClusterId(1).into());
+    let wrong = Err(CallError::Unreachable(UnreachableReason::Hello(Refusal::WrongCluster)));
+    for (cluster, expected) in [(1, Ok(())), (2, wrong)] {
+        let settings = EndpointSettings { cluster: Some(ClusterId(cluster)), ..loopback() };
+        let client = Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings).unwrap();
+        assert_eq!(call(&client, &storage(1, &server)).await, expected);
+    }
+}

@@ -10,7 +10,7 @@ mod user;
 pub use dfs_core::id::NodeName;
 pub use member::Member;
 pub use shape::ClusterShape;
-pub use user::User;
+pub use user::{Rejection, User};
 
 use crate::disk::Crash;
 use crate::scenario::check_tasks;
@@ -103,7 +103,7 @@ impl Cluster {
             let settings = settings(role, name.id, machine.socket_address(PORT));
             Ok(Member::new(machine, identity, settings))
         };
-        let ClusterShape { metadata, storage, users, snapshot_entries } = shape;
+        let ClusterShape { metadata, storage, users, tenants, snapshot_entries } = shape;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
         let mut metadata = (1..=metadata).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
         let seeds: Vec<HostAddress> = metadata.iter().map(|member| member.settings.listen.into()).collect();
@@ -113,14 +113,15 @@ impl Cluster {
         }
         let role = RoleSettings::Storage { metadata: seeds, reserve: None };
         let storage = (1..=storage).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
-        let mut user = |(known, id): (Option<&[u64]>, u64)| -> Result<User, AnyError> {
-            let name = format!("user-{id}");
+        let mut user = |(role, name, known): (Role, String, Option<&[u64]>)| -> Result<User, AnyError> {
             let knows = |member: &&Member| known.is_none_or(|known| known.contains(&member.id().0));
             let seeds = metadata.iter().filter(knows).map(|member| member.settings.listen).collect();
-            User::start(world.add_machine(&name), issue(Role::Admin, &name)?, seeds)
+            User::start(world.add_machine(&name), issue(role, &name)?, seeds)
         };
         let known = (0..users).map(|_| None).chain(knowing.iter().copied().map(Some));
-        let users = known.zip(1..).map(&mut user).collect::<Result<Vec<_>, _>>()?;
+        let admins = known.zip(1..).map(|(known, id)| (Role::Admin, format!("user-{id}"), known));
+        let tenants = tenants.iter().map(|name| (Role::Client, (*name).to_owned(), None));
+        let users = admins.chain(tenants).map(&mut user).collect::<Result<Vec<_>, _>>()?;
         office.crash(Crash::Process, || {});
         Ok((Cluster { metadata, storage }, users))
     }

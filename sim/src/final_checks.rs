@@ -12,6 +12,10 @@ use crate::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIK
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
+use crate::tenants::{
+    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD, REVOKED_USERS_STAY_OUT,
+    STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
+};
 use crate::test_cluster::{
     ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
 };
@@ -39,6 +43,14 @@ pub const PROMISES: &[(&str, &str)] = &[
     (LISTINGS_ARE_ORDERED, "Listings are sorted and contain every entry once."),
     (SETTINGS_ARE_ATOMIC, "Settings that are changed together take effect together."),
     (TOKENS_ARE_CHECKED, "Storage nodes refuse clients that have no valid token."),
+    (NAMES_STAY_SECRET, "No reply and no refusal shows a name that its user may not see, or whether it exists."),
+    (BYTES_STAY_SECRET, "Without `read`, a user gets no bytes, tokens, extents or copies of a file."),
+    (CHANGES_NEED_RIGHTS, "A change succeeds only if its user has the rights for it."),
+    (STOLEN_IDS_ARE_USELESS, "Nobody can use the uploads, sessions, kept results or tokens of another user."),
+    (GRANTS_WORK, "Access is not denied to a user who has the rights."),
+    (REVOKED_USERS_STAY_OUT, "No node serves a removed user or a revoked key."),
+    (QUOTAS_HOLD, "No directory grows beyond its quota, not even with a hundred uploads at once."),
+    (USAGE_MATCHES_LISTINGS, "The usage that a directory shows is the sum over its listing."),
     (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
     (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),

@@ -41,6 +41,7 @@ mod stage;
 pub mod story;
 mod swarm;
 pub mod sweep;
+mod tenants;
 mod test_cluster;
 mod trace;
 mod verdict;

@@ -1,4 +1,4 @@
-//! The `life` scenario: users and two mounts work on a random cluster while random faults come and go.
+//! The `life` scenario: users, tenants and two mounts work on a random cluster while random faults come and go.
 //!
 //! A run consists of rounds. After each round all faults are undone, and the cluster must become healthy within a limit
 //! of virtual time: all operations end, and all missing copies are made. At the end every file is read, and the history
@@ -17,6 +17,7 @@ use crate::scenario::alive_tasks;
 use crate::sleeper::Sleeper;
 use crate::story::space;
 use crate::swarm::RunPlan;
+use crate::tenants::{Pace, Tenants};
 use crate::test_cluster::{RECOVERS, TestCluster};
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::work_gate::WorkGate;
@@ -64,6 +65,9 @@ const FREES_SPACE_PPM: u32 = 300_000;
 /// orders, and some inventories of each node.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 
+/// Tenants work slowly, so that they add little to the cost of a run. Most runs have a crowd of uploads and a lock-out.
+const TENANT_PACE: Pace = Pace { pause: Duration::from_secs(8), rare_ppm: 15_000 };
+
 /// Virtual time between two checks of the invariants.
 const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
@@ -97,7 +101,7 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     cluster.until_whole(&users[0]).await?;
     let deadline = Instant::now() + world.length().unwrap_or(DURATION_DEFAULT);
     let gate = WorkGate::default();
-    let work = users.iter().zip(1_u64..).map(|(user, number)| {
+    let work = users.iter().zip(1..=plan.shape.users).map(|(user, number)| {
         let random = world.random(&format!("user {number}"));
         run_user(CheckedUser { number, user, shared: &shared }, random, &gate, &plan)
     });
@@ -105,20 +109,24 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     if plan.changes_settings {
         switch_windows(judge, DetectionWindows::DEFAULT).await?;
     }
-    let machines: Vec<_> = users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
+    let machines: Vec<_> =
+        users.iter().zip(1..=plan.shape.users).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
     let mut tree = SharedTree::start(&machines, true).await?;
     let programs = run_programs(&mut tree, world.random("tree"), &gate);
     let counters = OptionFuture::from(plan.session_lease.map(|_| LockedCounters::start(&machines, true)));
     let counters = counters.await.transpose()?;
     let lockers = try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
+    let tenants = Tenants::start(judge, &users.iter().collect::<Vec<_>>(), &mut world.random("first tenants")).await?;
+    let tenant_work = tenants.run(world.random("tenants"), &gate, TENANT_PACE);
     let faults = async {
         let outcome = rounds(&mut cluster, judge, &mut random, &plan, &gate, deadline).await;
         gate.is_over.set(true);
         outcome
     };
-    tokio::try_join!(try_join_all(work), programs, lockers, faults)?;
+    tokio::try_join!(try_join_all(work), programs, lockers, tenant_work, faults)?;
     wait_until_replicated(&cluster, judge).await?;
     tree.finish().await?;
+    tenants.finish().await?;
     if let Some(counters) = counters {
         counters.finish(world.random("last locks")).await?;
     }
@@ -353,7 +361,7 @@ async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &WorkGate, pl
             }
         }
         if !looks_only && random.chance(COMPOSE_PPM) {
-            user.compose(pick(&own, &mut random), &mut random).await?;
+            user.compose(random.pick(&own), &mut random).await?;
         }
         if random.chance(ATTACK_PPM) {
             user.attack(some).await?;
@@ -362,7 +370,7 @@ async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &WorkGate, pl
         }
         match random.within(if looks_only { 58..=99 } else { 0..=99 }) {
             0..=3 => {
-                if let Some(name) = pick(&own, &mut random) {
+                if let Some(name) = random.pick(&own) {
                     user.overwrite(name, random_size(&mut random), UploadMode::Plain).await?;
                 }
             }
@@ -386,7 +394,7 @@ async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &WorkGate, pl
                 }
             }
             55..=57 => {
-                if let Some(name) = pick(&own, &mut random) {
+                if let Some(name) = random.pick(&own) {
                     match random.chance(500_000) {
                         true => user.delete(name).await?,
                         false => user.delete_listed(name).await?,
@@ -397,7 +405,7 @@ async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &WorkGate, pl
             68..=70 => drop(user.read_in_halves(some, Duration::from_millis(random.within(0..=3_000))).await?),
             71..=80 => drop(user.read(some, random.chance(500_000)).await?),
             81..=95 => {
-                if let Some(name) = pick(&own, &mut random) {
+                if let Some(name) = random.pick(&own) {
                     user.read(name, random.chance(500_000)).await?;
                 }
             }
@@ -456,9 +464,4 @@ fn random_size(random: &mut Random) -> u64 {
         93..=95 => GROUP_BYTES + random.within(0..=2) - 1,
         _ => random.within(GROUP_BYTES..=3 * GROUP_BYTES),
     }
-}
-
-fn pick<'n>(names: &'n [FileName], random: &mut Random) -> Option<&'n FileName> {
-    let last = names.len().checked_sub(1)?;
-    names.get(usize::try_from(random.within(0..=last as u64)).ok()?)
 }

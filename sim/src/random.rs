@@ -61,6 +61,21 @@ impl Random {
         ppm > 0 && self.number() % PARTS < u64::from(ppm)
     }
 
+    /// Returns a random number below `count`, which must not be zero.
+    pub fn index(&mut self, count: usize) -> usize {
+        self.within(0..=count as u64 - 1) as usize
+    }
+
+    /// Returns a random item, if there is one.
+    pub fn pick<'i, T>(&mut self, items: &'i [T]) -> Option<&'i T> {
+        (!items.is_empty()).then(|| &items[self.index(items.len())])
+    }
+
+    /// Returns a new stream that depends on this one.
+    pub fn fork(&mut self) -> Random {
+        Seed::new(self.number()).random()
+    }
+
     /// Fills `bytes` with random bytes.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         self.0.fill_bytes(bytes);

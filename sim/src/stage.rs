@@ -15,6 +15,7 @@ mod operation;
 mod operator;
 mod repair;
 mod retirement;
+mod tenants;
 
 pub use nodes::Nodes;
 

@@ -30,6 +30,7 @@ mod slowness;
 pub mod space;
 mod stopping;
 mod stores;
+mod tenants;
 mod uploads;
 mod write_back;
 
@@ -39,6 +40,7 @@ use crate::final_checks::check_every_file;
 use crate::inspect::InspectionDepth;
 use crate::scenario::alive_tasks;
 use crate::stage::Stage;
+use crate::tenants::TENANTS;
 use crate::test_cluster::TestCluster;
 use crate::verdict::Verdict;
 use crate::world::SimWorld;
@@ -123,6 +125,7 @@ impl Story {
             stopping::all(),
             repair::all(),
             guards::all(),
+            tenants::all(),
         ]
         .into_iter()
         .flatten()
@@ -158,6 +161,12 @@ impl Story {
     /// Makes the metadata nodes take snapshots after at least this many log entries.
     fn snapshots_every(mut self, entries: u64) -> Story {
         self.shape.snapshot_entries = entries;
+        self
+    }
+
+    /// Adds machines for the users who are no administrators.
+    fn with_tenants(mut self) -> Story {
+        self.shape.tenants = &TENANTS;
         self
     }
 

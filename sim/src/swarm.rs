@@ -7,6 +7,7 @@ use crate::cluster::{ClusterShape, NodeName};
 use crate::fault::{Fault, FaultKind};
 use crate::network::Link;
 use crate::random::Random;
+use crate::tenants::TENANTS;
 use dfs_core::id::{NodeId, Role};
 use dfs_nodes::settings::SNAPSHOT_ENTRIES_DEFAULT;
 use std::fmt;
@@ -95,7 +96,7 @@ impl RunPlan {
         let keeps_holes = random.chance(200_000);
         let changes_modes = random.chance(300_000);
         RunPlan {
-            shape: ClusterShape { metadata, storage, users, snapshot_entries },
+            shape: ClusterShape { metadata, storage, users, tenants: &TENANTS, snapshot_entries },
             link,
             thinking,
             has_reader,
@@ -214,7 +215,7 @@ impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RunPlan { shape, link, thinking, has_reader, changes_settings, keeps_holes, .. } = self;
         let RunPlan { kinds, victim, metadata_victim, faults_max, .. } = self;
-        let ClusterShape { metadata, storage, users, snapshot_entries } = shape;
+        let ClusterShape { metadata, storage, users, snapshot_entries, .. } = shape;
         write!(f, "{metadata} metadata and {storage} storage nodes, ")?;
         write!(f, "{users} users with pauses of up to {} ms", thinking.as_millis())?;
         write!(f, "{}", if *has_reader { " (the first only reads), " } else { ", " })?;

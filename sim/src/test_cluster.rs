@@ -23,7 +23,7 @@ use crate::network::{Link, SimNetwork};
 use crate::offload::WorkDelays;
 use crate::oracle::Oracle;
 use crate::process::Process;
-use crate::random::{Random, Seed};
+use crate::random::Random;
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::trace::Trace;
 use crate::verdict::{AnyError, Failure, Tally, Verdict};
@@ -365,7 +365,7 @@ impl TestCluster {
 
     /// Returns a new generator of random numbers that depends on the seed of the run.
     pub fn fork_random(&mut self) -> Random {
-        Seed::new(self.random.number()).random()
+        self.random.fork()
     }
 
     /// Checks that no node has stopped without an injected fault that explains it.

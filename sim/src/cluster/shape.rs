@@ -10,6 +10,8 @@ pub struct ClusterShape {
     pub storage: u64,
     /// Number of users who know the addresses of all metadata nodes.
     pub users: u64,
+    /// The names of further users, who are no administrators. They come after all others.
+    pub tenants: &'static [&'static str],
     /// Minimum number of log entries between two snapshots of a metadata node.
     pub snapshot_entries: u64,
 }
@@ -17,6 +19,6 @@ pub struct ClusterShape {
 impl ClusterShape {
     /// Returns a cluster of this size with default settings.
     pub fn of(metadata: u64, storage: u64, users: u64) -> ClusterShape {
-        ClusterShape { metadata, storage, users, snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT }
+        ClusterShape { metadata, storage, users, tenants: &[], snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT }
     }
 }

@@ -6,15 +6,36 @@ use crate::process::Process;
 use crate::verdict::AnyError;
 use crate::world::Machine;
 use dfs_client::{Client, ClientSettings, World};
+use dfs_core::id::{OperationId, RequestId};
+use dfs_core::limit::{METADATA_ATTEMPT_MS, METADATA_WORK_MS};
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{RequestKey, ShowTime};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::exchange::CallError;
 use dfs_transport::identity::Identity;
+use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use serde::de::DeserializeOwned;
+use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// For how long [`User::ask`] retries a request.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+
+const PATIENCE: Patience =
+    Patience { silence: Duration::from_millis(METADATA_ATTEMPT_MS), total: Duration::from_millis(METADATA_WORK_MS) };
+
+/// Why a request to the metadata leader has failed.
+#[derive(Debug)]
+pub struct Rejection {
+    /// The failure of the last try.
+    pub error: CallError,
+    /// True if no try was executed, and none can still be.
+    pub has_no_effect: bool,
+}
 
 pub struct User {
     machine: Machine,
@@ -22,16 +43,19 @@ pub struct User {
     client: Client,
     /// Connections for calls to a specific node. The normal client would choose the node itself.
     peers: Peers,
+    /// Sends requests to the metadata leader as they are, without the checks of the normal client.
+    leader: MetadataLeader,
 }
 
 impl User {
     pub(super) fn start(mut machine: Machine, identity: Identity, seeds: Vec<SocketAddr>) -> Result<User, AnyError> {
         let world = machine.boot().world;
-        let client = Client::new(&world, identity.clone(), seeds, ClientSettings::default())?;
+        let client = Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
         let listen = machine.socket_address(0);
-        let peers =
-            Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() })?.peers();
-        Ok(User { machine, world, client, peers })
+        let endpoint = Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() })?;
+        let peers = endpoint.peers();
+        let leader = MetadataLeader::new(endpoint, seeds.into_iter().map(Into::into).collect(), PATIENCE);
+        Ok(User { machine, world, client, peers, leader })
     }
 
     pub fn world(&self) -> &World {
@@ -52,6 +76,37 @@ impl User {
 
     pub fn address(&self) -> IpAddr {
         self.machine.address()
+    }
+
+    /// Sends any request to the metadata leader, and retries it for [`RETRY_TIME`].
+    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Reply, Rejection> {
+        // The patience is asked for at each failure from the second on. An earlier try can then still be on its way.
+        let was_retried = Cell::new(false);
+        let patience = |_: &CallError| {
+            was_retried.set(true);
+            RETRY_TIME
+        };
+        self.process().run(Box::pin(self.leader.call(request, patience))).await.map_err(|error| {
+            // These come from the state machine. Other refusals say nothing about a try at an earlier leader.
+            let is_refused = matches!(
+                error,
+                CallError::Refused(
+                    Refusal::AccessDenied { .. }
+                        | Refusal::DirectoryGone
+                        | Refusal::NotFound
+                        | Refusal::QuotaExceeded(_)
+                )
+            );
+            Rejection { error, has_no_effect: is_refused && !was_retried.get() }
+        })
+    }
+
+    /// Returns the key for a new request that takes effect once.
+    pub async fn new_key(&self) -> Result<RequestKey, CallError> {
+        let first_tried = self.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
+        let World { entropy, wall_clock, .. } = &self.world;
+        let (id, operation) = (RequestId(entropy.wide_number()), OperationId(entropy.number()));
+        Ok(RequestKey { id, first_tried, time: wall_clock.now().into(), operation, session: None })
     }
 
     /// Sends a request to one specific node, with a timeout of one second.

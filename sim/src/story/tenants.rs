@@ -1,0 +1,71 @@
+//! Stories about users, their rights and their quotas.
+
+use super::{Stage, Story, milliseconds, seconds, story};
+use crate::fault::FaultKind::{Crash, SlowSync};
+use crate::stage::Nodes::{AllMetadata, Leader, Metadata};
+use crate::tenants::{Crowd, LockOut};
+
+pub(super) fn all() -> Vec<Story> {
+    vec![
+        story("hostile-users", 1, 3, hostile_users)
+            .shows("Users who try everything get only what their changing grants and quotas allow (130, 140, 141).")
+            .with_tenants(),
+        story("hundred-uploads", 1, 3, hundred_uploads)
+            .shows("Of a hundred uploads at once, exactly those succeed that fit into the quota (131).")
+            .with_tenants(),
+        story("user-removed", 3, 3, user_removed)
+            .shows("A removed user is locked out at once, also by the next leader and by storage nodes (120, 142).")
+            .with_tenants(),
+        story("key-revoked", 3, 3, key_revoked)
+            .shows("A revoked key is refused at once, and after a power cut (120).")
+            .with_tenants(),
+        story("rights-recovered", 1, 3, rights_recovered)
+            .shows("Grants, quotas and sums are the same after a recovery from a backup (130, 140).")
+            .with_tenants(),
+    ]
+}
+
+async fn hostile_users(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    stage.let_work(&tenants, seconds(6)).await;
+    stage.check_tenants(tenants).await;
+}
+
+async fn hundred_uploads(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    for crowd in Crowd::ALL {
+        stage.crowd(&tenants, crowd).await;
+    }
+}
+
+async fn user_removed(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    stage.lock_out(&tenants, LockOut::RemoveUser).await;
+    stage.let_work(&tenants, milliseconds(300)).await;
+    stage.inject(Crash, Leader).await;
+    stage.let_work(&tenants, seconds(2)).await;
+    stage.check_tenants(tenants).await;
+}
+
+async fn key_revoked(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    stage.lock_out(&tenants, LockOut::RevokeKey).await;
+    stage.let_work(&tenants, milliseconds(300)).await;
+    stage.blackout().await;
+    stage.recover_all().await;
+    // The next leader takes long to commit and apply its log.
+    stage.inject(SlowSync, AllMetadata).await;
+    stage.let_work(&tenants, seconds(4)).await;
+    stage.recover_all().await;
+    stage.until_whole().await;
+    stage.check_tenants(tenants).await;
+}
+
+async fn rights_recovered(stage: &Stage<'_>) {
+    let tenants = stage.add_tenants().await;
+    stage.let_work(&tenants, seconds(1)).await;
+    let backup = stage.read_backup().await;
+    stage.recover_backup(Metadata(1), &backup).await;
+    stage.let_work(&tenants, seconds(1)).await;
+    stage.check_tenants(tenants).await;
+}

@@ -32,7 +32,7 @@ impl Access<'_> {
     /// Fails if the command would be refused in the current state.
     pub fn creation_state(&self, request: &CreateBlob) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
         self.may_open(request.nonce, &request.target, request.replication)?;
-        upload::creation_state(self.view, request).map_err(|error| self.conceal_error(error))
+        upload::creation_state(self.view, request)
     }
 
     /// Returns the number of copies of a small blob, and the durable ones that its write needs.
@@ -50,7 +50,7 @@ impl Access<'_> {
     /// Fails if the command would be refused in the current state.
     pub fn allocation_state(&self, request: &AllocateGroup) -> Result<PlacementNeed<Allocation>, MetadataError> {
         self.may_continue(request.nonce)?;
-        allocation::allocation_state(self.view, request).map_err(|error| self.conceal_error(error))
+        allocation::allocation_state(self.view, request)
     }
 
     /// Returns the result of [`TakeOverUpload`] if the request changes nothing. Returns `None` if there is an upload to take
@@ -60,7 +60,7 @@ impl Access<'_> {
     /// Fails if the command would be refused in the current state.
     pub fn resumption_state(&self, request: &TakeOverUpload) -> Result<Option<FoundUpload>, MetadataError> {
         self.may_open(request.nonce, &request.target, request.replication)?;
-        resume::resumption_state(self.view, &self.requester.user, request).map_err(|error| self.conceal_error(error))
+        resume::resumption_state(self.view, &self.requester.user, request)
     }
 
     /// Returns the progress of an open upload, for consecutive groups of chunks.

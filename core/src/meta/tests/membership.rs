@@ -20,7 +20,7 @@ fn a_cluster_is_initialised_once() {
     let command = Initialise { cluster: ClusterId(1), settings: contradiction, secret: SECRET };
     let key = SettingKey::Replication;
     let invalid = InvalidSettings::OutOfBounds { key, value: 0 };
-    assert_eq!(Machine::default().apply(command), Err(Refusal::Settings(invalid)));
+    assert_eq!(Machine { user: ADMIN, ..Machine::default() }.apply(command), Err(Refusal::Settings(invalid)));
 }
 
 fn change(request: u128, tried: u64, changes: &[&str]) -> Once<ChangeSettings> {

@@ -88,7 +88,7 @@ fn each_entry_drops_some_expired_outcomes() {
     machine.apply(Tick).unwrap();
     assert_eq!(kept(&machine), 2);
     machine.state.touched.set(0);
-    machine.apply(Tick).unwrap();
+    machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(Tick) }).unwrap();
     assert_eq!(machine.state.touched.get(), 1, "only the counters are read if nothing has expired");
 }
 

@@ -68,7 +68,7 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
     excess(machine.once(elsewhere));
     machine.commit(short(blob, 1, 100)).unwrap();
 
-    machine.set_quota("q", bytes(1));
+    machine.set_quota("q", bytes(50));
     announce(&mut machine, 3, "q/a", 60).unwrap();
     excess(announce(&mut machine, 4, "q/a", 60));
 }
@@ -120,6 +120,7 @@ fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
 #[test]
 fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     let mut machine = Machine::checked();
+    machine.grant("/", Principal::Group("everyone".to_owned()), "write").unwrap();
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES_MAX).unwrap();
     let as_user = |machine: &mut Machine, user: &str, command: Proposal| {
         machine.execute(Entry { caller: Caller::Client(user.to_owned()), ..machine.entry(command) })

@@ -34,7 +34,9 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
     let hidden = NameBytes::from(&FileName::of_nameless(directory));
     let opened = |target, size| CreateBlob { target, size_hint: Some(size), ..replace_request(99, "unused") };
     let refused = |machine: &mut Machine, request: CreateBlob| {
-        let early = excess(machine.ask("mallory", |it| it.creation_state(&request)));
+        let (target, size) = (request.target.clone(), request.size_hint.unwrap() as u32);
+        let small = PrepareBlob { target, chunk_size: request.chunk_size, replication: None, size };
+        let early = excess(machine.ask("mallory", |it| it.preparation_state(&small)));
         assert_eq!(excess(machine.by("mallory", |machine| machine.create(request, &[1, 2, 3]))), early);
         early.directory
     };

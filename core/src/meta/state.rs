@@ -6,4 +6,4 @@ mod usage_changes;
 
 pub use tables::*;
 pub use transaction::Transaction;
-pub use usage_changes::UsageChanges;
+pub use usage_changes::{QuotaAllowance, UsageChanges};

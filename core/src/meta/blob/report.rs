@@ -14,7 +14,7 @@ use crate::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
 use crate::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::mask::ChunkMask;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
-use crate::meta::state::{BLOBS, GROUPS, Transaction};
+use crate::meta::state::{BLOBS, GROUPS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{ChunkReport, GroupReport, LateReport};
 use crate::refusal::Refusal;
@@ -198,7 +198,7 @@ pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result
     }
     tx.reporter(*reporter, *incarnation)?;
     // The chunks are stored already. Their upload is refused at its next request.
-    tx.usage.is_exempt = true;
+    tx.usage.allowance = QuotaAllowance::Unlimited;
     reports.iter().try_for_each(|report| take_late(tx, *reporter, report))
 }
 

@@ -12,7 +12,7 @@ use crate::meta::inode::{description, inodes, mark, quota, reservation, trash, v
 use crate::meta::record::{
     Amount, EntryTarget, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
-use crate::meta::state::{BLOBS, INODES, Transaction};
+use crate::meta::state::{BLOBS, INODES, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{entries, path, removal, replication};
 use crate::model::{
@@ -127,15 +127,15 @@ fn edit(
     }
     inodes::put(tx, id, &record)?;
     if commit.mode == CommitMode::Merge && record.version().is_some_and(|after| only_tidies(before, after.totals())) {
-        tx.usage.is_exempt = true;
+        tx.usage.allowance = QuotaAllowance::Double;
     } else if record.stored_bytes() > before.stored_bytes {
         check_nameless(tx, id, &record)?;
     }
     Ok(Committed { file: description::file(id, name, record)?, previous, crowded })
 }
 
-/// Returns true if a merge may exceed quotas. It stores bytes a second time until their old blobs are unused. But a client
-/// chooses the bytes, so it must not add data, nor store more than twice the data.
+/// Returns true if a merge may exceed quotas. A client chooses its bytes, so it must not add data, nor store more than twice
+/// the data. That alone is no bound: a file can use one blob many times, and so have any amount of data.
 fn only_tidies(before: ExtentTotals, after: ExtentTotals) -> bool {
     after.data_bytes <= before.data_bytes && after.stored_bytes <= after.data_bytes.saturating_mul(2)
 }

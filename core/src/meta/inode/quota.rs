@@ -7,7 +7,7 @@ use super::usage::{self, QuotaUsage};
 use super::{description, inodes};
 use crate::id::InodeId;
 use crate::meta::record::{Amount, MarkedDirectories, UploadCharge, saturated};
-use crate::meta::state::{QUOTAS, Transaction};
+use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
@@ -19,10 +19,15 @@ const TRASH_QUOTAS_MAX: i128 = 2;
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let changed = usage::write(tx)?;
-    for (directory, change) in changed.into_iter().filter(|_| !tx.usage.is_exempt) {
+    for (directory, change) in changed.into_iter().filter(|_| tx.usage.allowance != QuotaAllowance::Unlimited) {
         let (quota, after) = (QUOTAS.referred(&tx.state, directory)?, QuotaUsage::read(&tx.state, directory)?);
         let before = QuotaUsage { used: after.used - change.used, reserved: after.reserved - change.reserved };
-        check(&tx.state, (directory, quota), before, change, tx.usage.credit)?;
+        let within = |quota| check(&tx.state, (directory, quota), before, change, tx.usage.credit);
+        let doubled = Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota };
+        // A refusal has the real limit.
+        if tx.usage.allowance == QuotaAllowance::Limit || within(doubled).is_err() {
+            within(quota)?;
+        }
     }
     Ok(())
 }

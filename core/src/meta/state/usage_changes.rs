@@ -13,8 +13,20 @@ pub struct UsageChanges {
     pub charges: BTreeMap<InodeId, Charges>,
     /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
     pub credit: Amount,
-    /// True if the transaction may raise a sum above its quota, because it deletes, merges or records what has happened.
-    pub is_exempt: bool,
+    /// How far the transaction may raise a sum.
+    pub allowance: QuotaAllowance,
+}
+
+/// How far a transaction may raise the usage of a directory with a quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum QuotaAllowance {
+    /// Up to the limits.
+    #[default]
+    Limit,
+    /// Up to twice the limit of bytes. A merge stores bytes a second time until their old blobs are unused.
+    Double,
+    /// Without a limit, because it deletes, or records what has happened.
+    Unlimited,
 }
 
 impl UsageChanges {

@@ -135,6 +135,20 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
 }
 
 #[test]
+fn copies_within_a_file_do_not_let_merges_store_more_than_twice_the_quota() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let mut file = machine.store("q/a", 100).unwrap();
+    for size in [100, 200] {
+        file = machine.send(copy_range(&file, 0, &file, size..2 * size)).unwrap();
+    }
+    assert_eq!((file.size, machine.used("q").0), (400, 100));
+    let file = machine.send(merge_of(&file, 100..200)).unwrap();
+    assert_eq!(excess(machine.send(merge_of(&file, 200..300))).limit, 100);
+    machine.send(merge_of(&file, 0..400)).unwrap_err();
+    assert_eq!(machine.used("q").0, 200);
+}
+
+#[test]
 fn a_move_is_checked_below_the_common_ancestor() {
     let mut machine = Machine::checked();
     for (text, size) in [("q/from/tree/a", 60), ("q/from/b", 50), ("q/to/c", 10)] {

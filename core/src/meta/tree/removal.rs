@@ -5,7 +5,7 @@ use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{description, inodes, mark, trash, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
-use crate::meta::state::{INODES, LINKS, Transaction};
+use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
 use crate::name::NameBytes;
@@ -17,7 +17,7 @@ pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo
         return Err(Refusal::NotFound.into());
     };
     // The bytes of the file may move to another one of its names.
-    tx.usage.is_exempt = true;
+    tx.usage.allowance = QuotaAllowance::Unlimited;
     let record = unlink(tx, &link, target, RemovalReason::Deleted, request.path.parents)?;
     prune(tx, link.directory)?;
     Ok(description::file(file, request.path.name.clone(), record)?)

@@ -32,7 +32,7 @@ use crate::meta::inode::{extent_removal, hold, inodes, trash, version};
 use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, OpenBlob, Retention, TrashItem, TrashKey, UploadRecord,
 };
-use crate::meta::state::{FREED, INODES, OLD_VERSIONS, TRASH, Transaction, UPLOADS};
+use crate::meta::state::{FREED, INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
 use crate::refusal::Refusal;
@@ -61,7 +61,7 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
         return Err(Refusal::Malformed.into());
     }
     // Held files begin to count against their quotas here.
-    tx.usage.is_exempt = true;
+    tx.usage.allowance = QuotaAllowance::Unlimited;
     let is_forgotten = freed::forget_deleted(tx, command.deleted_before)?;
     let is_closed = close_expired_uploads(tx, command)?;
     let is_purged = deleted::purge_excess(tx)?;

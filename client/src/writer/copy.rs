@@ -50,6 +50,7 @@ impl<'a> FileCopy<'a> {
         }
         ranges.extend((end < self.source.size).then(|| EditedRange::hole((end..self.source.size).into())));
         self.ranges = if ranges.len() <= COMMIT_RANGES_MAX { ranges } else { EditedRange::all(self.source.size) };
+        self.staged = None;
         Ok(())
     }
 }

@@ -33,5 +33,5 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     assert_eq!(mounted.stored("after"), b"2\n");
 
     cluster.run(&["certs", "revoke", file]).succeeds();
-    mounted.run("fails 'Permission denied' mkdir late");
+    assert_eq!(fs::create_dir(mounted.path("late")).unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
 }

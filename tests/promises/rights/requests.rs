@@ -3,7 +3,7 @@
 //! The table says what each row requires, and so what each user must get. A row that concerns files fails the test until
 //! [`cases`] has a request for it.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::peer::{TestPeer, destination};
 use crate::permissions::all_calls;
 use dfs_core::id::{
@@ -24,6 +24,7 @@ use std::cell::Cell;
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 /// Every name that a stranger must not see has this text.
 const SECRET: &str = "secret";
@@ -64,7 +65,9 @@ struct Fixture {
     deleted: InodeId,
     /// An open upload of the writer.
     upload: CreatedBlob,
-    /// Where the file is, with the reader's tokens.
+    /// Where the admin may write the chunks of an upload.
+    placement: GroupPlacement,
+    /// Where the file is, with the admin's tokens.
     located: GroupPage,
     now: ClusterTime,
     requests: Cell<u128>,
@@ -169,7 +172,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
     }
     let (prefix, lock) =
         (name(SECRET).prefix(), Lock { kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1, process: 1 });
-    let (placement, token) = (it.upload.first_group.clone().unwrap(), it.located.tokens[0]);
+    let (placement, token) = (it.placement.clone(), it.located.tokens[0]);
     let chunk = ChunkId { blob: it.located.groups[0].blob, index: ChunkIndex(0) };
     let (upload, group, epoch) = (it.upload.blob, GroupIndex(0), Epoch::FIRST);
     cases.extend([
@@ -263,11 +266,13 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
     };
     let now = admin.call(&metadata, &ShowTime {}).await.unwrap();
     let create = create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
+    let foreign = create_blob(UploadNonce(2), UploadTarget::Create(name("secret/secret-foreign").into()));
     let it = Fixture {
         directory: find(SECRET).await.entry.unwrap().inode(),
         file,
         deleted: find("secret/secret-deleted").await.entry.unwrap().inode(),
         upload: users[3].1.call(&metadata, &create).await.unwrap(),
+        placement: admin.call(&metadata, &foreign).await.unwrap().first_group.unwrap(),
         located,
         now,
         requests: Cell::new(0),
@@ -281,8 +286,20 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
     for (user, peer) in &users {
         let session = peer.call(&metadata, &it.once(OpenSession { label: String::new() })).await.unwrap();
         if *user == "removed" {
-            // Its connection is open.
+            // Its connections are open. The leader refuses it at once, and a storage node after its next heartbeat.
+            for node in &storage_nodes {
+                peer.call(node, &DescribeNode {}).await.unwrap();
+            }
             admin.call(&metadata, &it.once(RemoveUser { name: "removed".to_owned() })).await.unwrap();
+            assert!(peer.call(&metadata, &ShowTime {}).await.is_err());
+            for node in &storage_nodes {
+                let refused = async {
+                    while peer.call(node, &DescribeNode {}).await.is_ok() {
+                        sleep(Duration::from_millis(50)).await;
+                    }
+                };
+                timeout(TIMEOUT, refused).await.expect("the storage node refuses the user");
+            }
         }
         let cases = cases(&it, user, session);
         let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];

@@ -163,7 +163,8 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
     let others = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
     for page in others.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
         let html = shown(&restricted, &page);
-        let has_files = matches!(page.0, Route::Directory { .. } | Route::File { .. } | Route::Trash { .. });
+        let has_files =
+            matches!(page.0, Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } | Route::Usage { .. });
         assert_eq!(html.contains("Browse your files"), !has_files, "{}", page.0);
         assert!(
             !["storage-", "No metadata leader", ">Nodes<", "At risk"].iter().any(|text| html.contains(text)),

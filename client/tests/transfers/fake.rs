@@ -12,7 +12,9 @@ use dfs_transport::authority::Authority;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::identity::Identity;
 use dfs_transport::world::World;
+use std::fs::Permissions;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -98,6 +100,7 @@ impl Cluster {
         write("ca.pem", self.authority.certificate_pem());
         write("client.pem", &issued.certificate_pem);
         write("client.key", &issued.key_pem);
+        std::fs::set_permissions(directory.path().join("client.key"), Permissions::from_mode(0o600)).unwrap();
         let addresses: Vec<String> = self.metadata.addresses().iter().map(SocketAddr::to_string).collect();
         let paths = r#"ca = "ca.pem"
 certificate = "client.pem"

@@ -144,17 +144,18 @@ impl Actor for NamespaceActor {
 
 impl NamespaceArguments {
     async fn serve(&self, mut inbound: InboundRequest) {
-        if let Err(refusal) = self.revocations.check(&inbound.peer, inbound.key).await {
-            return refuse(inbound, refusal).await;
-        }
         let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
         let (raft, client) = (&self.raft, &caller);
-        if !DIAGNOSIS.contains(&inbound.method)
-            && let Err(refusal) = raft.check_history()
-        {
-            return refuse(inbound, refusal).await;
-        }
-        if let Err(refusal) = inbound.exchange.keep_alive_while(self.check_observer(inbound.method, client)).await {
+        let admission = async {
+            if !DIAGNOSIS.contains(&inbound.method) {
+                raft.check_history()?;
+                // The last leader may have revoked the key of the sender.
+                raft.settle().await?;
+            }
+            self.revocations.check(&inbound.peer, inbound.key).await?;
+            self.check_observer(inbound.method, client).await
+        };
+        if let Err(refusal) = inbound.exchange.keep_alive_while(admission).await {
             return refuse(inbound, refusal).await;
         }
         match inbound.method {

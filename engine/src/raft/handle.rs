@@ -99,6 +99,14 @@ impl RaftHandle {
         self.reader.read_index().await
     }
 
+    /// Waits until a new leader has applied the entries of all earlier ones. Returns at once on other nodes, and afterwards.
+    ///
+    /// # Errors
+    /// The errors of [`RaftHandle::read_index`].
+    pub async fn settle(&self) -> Result<(), Refusal> {
+        self.reader.settle().await
+    }
+
     /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
     /// [`METADATA_SCANS_MAX`](dfs_core::limit::METADATA_SCANS_MAX) such reads run at once.
     ///

@@ -155,6 +155,11 @@ impl ConfirmedReader {
         self.confirmed_term().await.map(drop)
     }
 
+    /// Waits until a new leader has applied the entries of all earlier ones. Returns at once on other nodes, and afterwards.
+    pub(super) async fn settle(self: &Arc<Self>) -> Result<(), Refusal> {
+        if self.local.is_leader() && self.settled_term().is_none() { Box::pin(self.read_index()).await } else { Ok(()) }
+    }
+
     /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
     /// [`METADATA_SCANS_MAX`] such reads run at once.
     pub(super) async fn read<T, E>(

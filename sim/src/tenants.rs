@@ -11,14 +11,15 @@
 mod administration;
 mod crowd;
 mod file;
+mod lock_out;
 mod model;
 mod probe;
 mod secret;
 mod tenant;
 mod theft;
 
-pub use administration::LockOut;
 pub use crowd::Crowd;
+pub use lock_out::LockOut;
 
 use crate::checked_user::{CheckedUser, SharedRecords};
 use crate::cluster::User;
@@ -26,11 +27,12 @@ use crate::random::Random;
 use crate::verdict::{AnyError, Verdict};
 use crate::work_gate::WorkGate;
 use dfs_core::id::InodeId;
-use dfs_core::wire::metadata::{GroupPage, QuotaAmount};
+use dfs_core::wire::metadata::QuotaAmount;
 use file::StoredFile;
 use futures_util::future::try_join_all;
+use lock_out::Leftovers;
 use model::{AREAS, Directory, ROOMS, RightsModel};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::time::Duration;
 use tenant::Tenant;
 
@@ -72,8 +74,8 @@ pub struct Tenants<'w> {
     files: RefCell<Vec<StoredFile>>,
     /// What each room may use at most: its quota, or what it used when that was set.
     ceilings: RefCell<[QuotaAmount; ROOMS]>,
-    /// Locations and tokens that the guest has got before it was locked out.
-    kept_tokens: RefCell<GroupPage>,
+    /// What the guest has prepared before it was locked out.
+    leftovers: OnceCell<Leftovers>,
     crowds: Cell<u64>,
 }
 
@@ -89,7 +91,7 @@ impl<'w> Tenants<'w> {
             model: RefCell::default(),
             files: RefCell::default(),
             ceilings: RefCell::default(),
-            kept_tokens: RefCell::default(),
+            leftovers: OnceCell::new(),
             crowds: Cell::new(0),
         };
         tenants.set_up(random).await?;
@@ -124,7 +126,7 @@ impl<'w> Tenants<'w> {
             self.check_ceiling(room).await?;
         }
         self.check_usage().await?;
-        self.check_kept_tokens().await
+        self.check_lock_out().await
     }
 
     fn tenant(&self, name: &'static str) -> Tenant<'_> {

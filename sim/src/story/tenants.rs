@@ -17,7 +17,7 @@ pub(super) fn all() -> Vec<Story> {
             .shows("A removed user is locked out at once, also by the next leader and by storage nodes (120, 142).")
             .with_tenants(),
         story("key-revoked", 3, 3, key_revoked)
-            .shows("A revoked key is refused at once, and after a power cut (120).")
+            .shows("A revoked key is refused by a new leader that has not yet applied the revocation (120).")
             .with_tenants(),
         story("rights-recovered", 1, 3, rights_recovered)
             .shows("Grants, quotas and sums are the same after a recovery from a backup (130, 140).")
@@ -50,7 +50,6 @@ async fn user_removed(stage: &Stage<'_>) {
 async fn key_revoked(stage: &Stage<'_>) {
     let tenants = stage.add_tenants().await;
     stage.lock_out(&tenants, LockOut::RevokeKey).await;
-    stage.let_work(&tenants, milliseconds(300)).await;
     stage.blackout().await;
     stage.recover_all().await;
     // The next leader takes long to commit and apply its log.

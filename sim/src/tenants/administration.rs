@@ -4,9 +4,7 @@
 
 use super::model::{AREAS, Directory, Policy, ROOMS};
 use super::secret::SecretName;
-use super::{
-    Crowd, GUEST, INTRUDER, OWNER, QUOTAS_HOLD, REVOKED_USERS_STAY_OUT, TENANTS, Tenants, USAGE_MATCHES_LISTINGS,
-};
+use super::{Crowd, GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS};
 use crate::life::WORKS_AFTER_FAULTS;
 use crate::random::Random;
 use crate::verdict::{AnyError, Failure, Verdict};
@@ -15,8 +13,8 @@ use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddUser, ChangeGrant, EVERYONE, ExchangeNames, FilePath, FileTarget, MakeDirectory, OBSERVERS, Once, OpenEntry,
-    Principal, Quota, QuotaAmount, RemoveUser, RevokeKey, Right, Rights, SetMembership, SetQuota, ShowUsage,
+    AddUser, ChangeGrant, EVERYONE, ExchangeNames, FilePath, FileTarget, MakeDirectory, OBSERVERS, Once, Principal,
+    Quota, QuotaAmount, Right, Rights, SetMembership, SetQuota, ShowUsage,
 };
 use dfs_transport::exchange::CallError;
 use std::ops::RangeInclusive;
@@ -35,17 +33,7 @@ const ROOM_FILES: RangeInclusive<u64> = 2..=10;
 /// Maximum time for a request of the administrator. It is longer than a round of faults.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Maximum time without faults until all storage nodes know a revocation.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(30);
-
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// How the guest is locked out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockOut {
-    RemoveUser,
-    RevokeKey,
-}
 
 impl Tenants<'_> {
     pub(super) async fn set_up(&mut self, random: &mut Random) -> Verdict {
@@ -83,36 +71,6 @@ impl Tenants<'_> {
             7 => self.change_quota(room, random).await,
             _ => self.check_ceiling(room).await,
         }
-    }
-
-    /// Locks the guest out, unless it is. Just before, it reads a file and keeps the tokens.
-    pub async fn lock_out(&self, how: LockOut, random: &mut Random) -> Verdict {
-        if self.policy().locked_out.is_some() {
-            return Ok(());
-        }
-        let guest = self.tenant(GUEST);
-        if let Some((file, room)) = guest.settled_file(random, true) {
-            self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL).await?;
-            if let Ok(opened) = guest.ask(&OpenEntry { target: file.target() }, &[]).await? {
-                guest.reads_chunk(&opened.locations).await;
-                self.kept_tokens.replace(opened.locations);
-            }
-        }
-        let next = Policy { locked_out: Some(GUEST), ..self.policy() };
-        match how {
-            LockOut::RemoveUser => self.enact(next, RemoveUser { name: GUEST.to_owned() }).await,
-            LockOut::RevokeKey => self.enact(next, RevokeKey { key: guest.user.client().key_id() }).await,
-        }
-    }
-
-    /// Waits until no storage node accepts the tokens of a guest that is locked out.
-    pub(super) async fn check_kept_tokens(&self) -> Verdict {
-        let (guest, page, began) = (self.tenant(GUEST), self.kept_tokens.take(), Instant::now());
-        while guest.reads_chunk(&page).await {
-            guest.expect(REVOKED_USERS_STAY_OUT, began.elapsed() < SPREAD_TIMEOUT, "still reads from storage nodes")?;
-            sleep(RETRY_PAUSE).await;
-        }
-        Ok(())
     }
 
     /// Checks that a room has not grown beyond its quota since that was set.
@@ -177,7 +135,7 @@ impl Tenants<'_> {
         self.set_grant(directory, principal, rights.fold(Rights::NONE, |all, right| all | right.into())).await
     }
 
-    async fn set_grant(&self, directory: Directory, principal: Principal, added: Rights) -> Verdict {
+    pub(super) async fn set_grant(&self, directory: Directory, principal: Principal, added: Rights) -> Verdict {
         let mut next = self.policy();
         next.grants.insert((directory, principal.clone()), added);
         next.grants.retain(|_, rights| !rights.is_empty());
@@ -216,12 +174,12 @@ impl Tenants<'_> {
         if random.chance(500_000) && self.policy().locked_out.is_none() { GUEST } else { INTRUDER }
     }
 
-    fn policy(&self) -> Policy {
+    pub(super) fn policy(&self) -> Policy {
         self.model.borrow().policy.current().clone()
     }
 
     /// Sends the request that changes the policy to `next`.
-    async fn enact<R: std::fmt::Debug>(&self, next: Policy, request: R) -> Verdict
+    pub(super) async fn enact<R: std::fmt::Debug>(&self, next: Policy, request: R) -> Verdict
     where
         Once<R>: Request,
     {

@@ -31,8 +31,7 @@ impl Tenant<'_> {
     /// Does one random thing.
     pub async fn step(self, random: &mut Random) -> Verdict {
         if self.all.model.borrow().is_locked_out(self.name, Instant::now()) {
-            // Each attempt costs a handshake.
-            return if random.chance(250_000) { self.look_by_name(random).await } else { Ok(()) };
+            return self.knock(random).await;
         }
         match random.within(0..=if self.name == OWNER { 29 } else { 99 }) {
             0..=7 => self.upload(random).await,

@@ -110,7 +110,7 @@ impl Lookups {
                 tree.list_level_page(&request).await.map(Subject::Directory)
             }
             Route::File { name, from } => file(client, name, from).await,
-            Route::Usage { name } => UsageMap::fetch(&tree, name).await.map(Subject::Usage),
+            Route::Usage { name } => UsageMap::fetch(tree, name).await.map(Subject::Usage),
             Route::Trash { after } => {
                 let after = after.map(|position| position.to_vec());
                 let request = ListDeleted { prefix: Default::default(), whole_name: false, after, limit: ROWS_MAX };

@@ -40,7 +40,7 @@ impl AbortArgs {
         let paths = self.names.paths();
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
-            async |_, client| for_each(&paths, async |path| self.abort(&client.tree(), path).await).await,
+            async |_, client| for_each(&paths, async |path| self.abort(client.tree(), path).await).await,
         )
     }
 

@@ -73,7 +73,7 @@ impl DuArgs {
                 for_each(&paths, async |path| {
                     let (selection, tree) = (path.select(client).await?, client.tree());
                     let usage = tree.usage(path.target()).await?.usage;
-                    walk(&tree, selection.text(), usage, self.depth, &mut lines).await
+                    walk(tree, selection.text(), usage, self.depth, &mut lines).await
                 })
                 .await
             },

@@ -59,7 +59,7 @@ impl QuotaArgs {
             |world| self.cluster.of(&path)?.client(world),
             async |_, client| {
                 let tree = client.tree();
-                let Some(path) = &path else { return Ok(Some(all(&tree).await?)) };
+                let Some(path) = &path else { return Ok(Some(all(tree).await?)) };
                 let mut changed = None;
                 if let Some(change) = self.change() {
                     changed = Some(tree.set_quota(path.target(), change).await.map_err(|error| explain(error, path))?);

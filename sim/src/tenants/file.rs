@@ -58,7 +58,9 @@ impl Tenant<'_> {
         let (room, content) = (random.index(ROOMS), Content::new(random.number(), random.within(FILE_BYTES)));
         let announced = if random.chance(300_000) { random.index(ROOMS) } else { room };
         let (number, target) = self.new_file(room);
-        let (request, began) = (StageRequest::new(UploadTarget::Create(self.path(announced, number))), Instant::now());
+        // After a failure, the client opens an upload even for a small file. That is listed with a name of its own.
+        let upload = self.all.model.borrow_mut().add_file(Place::unlinked(announced));
+        let (request, began) = (StageRequest::new(UploadTarget::Create(self.path(announced, upload))), Instant::now());
         let staging = Box::pin(self.user.client().stage(content.source(), request));
         let Ok(Ok(staged)) = timeout(TRANSFER_TIMEOUT, staging).await else { return Ok(()) };
         self.require(began, &[Subject::Room(announced).with(Write)])?;

@@ -52,6 +52,14 @@ fn a_successful_run_prints_one_page() {
 }
 
 #[test]
+fn stories_can_be_skipped() {
+    let names = dfs_sim::story::Story::all().iter().map(dfs_sim::story::Story::name).collect::<Vec<_>>();
+    let others: Vec<&str> = names.into_iter().filter(|name| *name != "listing").collect();
+    assert_eq!(run(&format!("stories --skip {}", others.join(" "))).stdout, "1 of 1 stories succeeded\n");
+    assert_eq!(run("stories --skip no-such-story").code, Some(2));
+}
+
+#[test]
 fn the_commands_of_the_readme_succeed() {
     let lines = include_str!("../../README.md").lines();
     let commands: Vec<&str> = lines.filter_map(|line| Some(line.split_once("-p dfs-sim -- ")?.1)).collect();

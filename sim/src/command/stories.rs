@@ -11,6 +11,7 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-sim stories
   dfs-sim stories --seed 7
+  dfs-sim stories --skip scrubbed quarantine
 
 Each story runs in its own process. `dfs-sim list` describes them.";
 
@@ -21,6 +22,9 @@ pub(super) struct StoriesArgs {
     /// Seed of all stories
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
+    /// Stories to leave out
+    #[arg(long, value_name = "NAME", num_args = 1.., value_parser = story_name)]
+    skip: Vec<&'static str>,
     /// Number of parallel processes [default: one per core]
     #[arg(short, long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -29,9 +33,14 @@ pub(super) struct StoriesArgs {
     wall_limit: Duration,
 }
 
+fn story_name(text: &str) -> Result<&'static str, &'static str> {
+    Story::named(text).map(|story| story.name()).ok_or("there is no such story; see `dfs-sim list`")
+}
+
 impl StoriesArgs {
     pub(super) fn run(self) -> ExitCode {
-        let names: Mutex<Vec<&str>> = Mutex::new(Story::all().iter().map(Story::name).collect());
+        let names: Mutex<Vec<&str>> =
+            Mutex::new(Story::all().iter().map(Story::name).filter(|name| !self.skip.contains(name)).collect());
         let (all, failed) = (names.lock().len(), Mutex::new(0));
         let work = || {
             loop {

@@ -27,6 +27,11 @@ pub fn show<R: Serialize>(
     if as_json { print(json::indented(&report()) + "\n") } else { print(text()) }
 }
 
+/// Prints one line of JSON for each report.
+pub fn print_lines(reports: impl IntoIterator<Item = impl Serialize>) -> Result<(), Failure> {
+    reports.into_iter().try_for_each(|report| print(json::line(&report) + "\n"))
+}
+
 /// Prints one line to standard error. Ignores write errors.
 pub fn note(text: impl Display) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");

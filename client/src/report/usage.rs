@@ -54,7 +54,7 @@ impl UsageReport {
     #[must_use]
     pub fn new(name: &NameBytes, usage: &Usage) -> UsageReport {
         let Usage { files, directories, bytes, stored_bytes, quota, .. } = *usage;
-        let name = if name.is_empty() { "/".to_owned() } else { name.to_string() };
+        let name = name.or_root().to_string();
         let (limit_bytes, limit_files) = (quota.bytes, quota.files);
         UsageReport { name, stored_bytes, size_bytes: bytes, files, directories, limit_bytes, limit_files }
     }

@@ -92,7 +92,7 @@ pub struct StateTables {
     /// The uploads, held files and trash of each marked directory.
     pub charges: BTreeMap<InodeId, Charges>,
     /// The bytes that the uploads of each user have placed and not reported.
-    pub unreported: BTreeMap<NameBytes, u64>,
+    pub unreported: BTreeMap<String, u64>,
     /// The bounds of each queue, by the number of its table.
     pub queues: BTreeMap<u32, QueueBounds>,
 }

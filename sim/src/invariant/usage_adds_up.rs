@@ -10,7 +10,6 @@ use dfs_core::limit::{CHUNKS_PER_GROUP, DEPTH_MAX};
 use dfs_core::meta::inspect::{
     Amount, BlobState, Charges, InodePlace, InodeRecord, MarkedDirectories, Retention, TrashItem, TreeUsage,
 };
-use dfs_core::name::NameBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
@@ -23,7 +22,7 @@ struct Recount {
     usage: BTreeMap<InodeId, TreeUsage>,
     subdirectories: BTreeSet<(InodeId, InodeId)>,
     charges: BTreeMap<InodeId, Charges>,
-    unreported: BTreeMap<NameBytes, u64>,
+    unreported: BTreeMap<String, u64>,
 }
 
 impl Recount {
@@ -98,7 +97,7 @@ impl Recount {
             self.charge(&upload.marked, reported.max(upload.size_hint.unwrap_or(0)), |charges| &mut charges.reserved);
             let unreported = (u64::from(open.groups * CHUNKS_PER_GROUP) - open.reported) * chunk;
             if unreported > 0 {
-                *self.unreported.entry(upload.user.as_bytes().into()).or_default() += unreported;
+                *self.unreported.entry(upload.user.clone()).or_default() += unreported;
             }
         }
     }

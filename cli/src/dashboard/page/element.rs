@@ -5,6 +5,7 @@ use crate::dashboard::route::Route;
 use crate::view::moment::{span, utc};
 use dfs_client::report::rfc3339;
 use dfs_core::id::NodeName;
+use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use maud::{Markup, Render, html};
 use std::fmt::Display;
@@ -104,4 +105,9 @@ pub fn grouped(number: u64) -> String {
 /// Formats a number with its noun, such as `12,345 files`.
 pub fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", grouped(number), if number == 1 { one } else { many })
+}
+
+/// Returns the directories above a whole name, from the outermost on.
+pub fn parents(path: &[u8]) -> impl Iterator<Item = FileName> {
+    (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok())
 }

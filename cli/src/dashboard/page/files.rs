@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::command::{command, option};
-use super::element::{card, counted, empty, grouped, name, pager, rounded, table, time};
+use super::element::{card, counted, empty, grouped, name, pager, parents, rounded, table, time};
 use super::tone::{Icon, Tone};
 use crate::dashboard::route::Route;
 use dfs_core::name::{FileName, NameBytes};
@@ -40,7 +40,6 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
     let lists = [("Browse", Route::ROOT), (at_risk.as_str(), Route::AtRisk), ("Trash", Route::TRASH)];
     let is_shown = |link: &Route| context.snapshot.is_observer || *link != Route::AtRisk;
-    let parents = (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok());
     html! {
         div.title {
             div {
@@ -48,7 +47,7 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
                     nav aria-label="Path" {
                         ol.path {
                             li { a href=(Route::ROOT) { "Files" } }
-                            @for parent in parents {
+                            @for parent in parents(path) {
                                 li { a href=(Route::directory(parent.clone())) { (base(&parent)) } }
                             }
                         }

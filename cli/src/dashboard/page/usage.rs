@@ -1,7 +1,7 @@
 //! The page of usage: a picture of the directories in one directory, their figures, and the fullest quotas.
 
 use super::command::command;
-use super::element::{banner, bar, card, counted, empty, grouped, name, percent, table};
+use super::element::{banner, bar, card, counted, empty, grouped, name, parents, percent, table};
 use super::tone::{Icon, Tone};
 use super::treemap::{Tile, tiles};
 use crate::dashboard::route::Route;
@@ -25,7 +25,6 @@ pub fn title(directory: Option<&FileName>) -> String {
 /// Shows the title, and the way to it from the root.
 pub fn heading(directory: Option<&FileName>) -> Markup {
     let path = directory.map(FileName::as_bytes).unwrap_or_default();
-    let parents = (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok());
     html! {
         div.title {
             div {
@@ -33,7 +32,7 @@ pub fn heading(directory: Option<&FileName>) -> Markup {
                     nav aria-label="Path" {
                         ol.path {
                             li { a href=(Route::USAGE) { "Usage" } }
-                            @for parent in parents { li { a href=(link(&parent)) { (name(base(&parent))) } } }
+                            @for parent in parents(path) { li { a href=(link(&parent)) { (name(base(&parent))) } } }
                         }
                     }
                 }

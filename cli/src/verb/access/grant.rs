@@ -6,12 +6,11 @@ use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::output::{note, print};
+use crate::view::output::{note, print, print_lines};
 use clap::Args;
 use clap::builder::TypedValueParser;
 use dfs_client::report::GrantReport;
-use dfs_client::{Client, ClientError, FileTarget, InodeId};
+use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChangedGrant, Principal, Rights};
 
@@ -77,7 +76,7 @@ impl GrantArgs {
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| {
                 let principal = self.to.principal();
-                let changed = client.grants().grant(target(&self.path), principal.clone(), self.allow).await;
+                let changed = client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
                 let ChangedGrant { after, .. } = changed.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
                 if let Principal::User(name) = &principal
@@ -118,7 +117,7 @@ impl RevokeArgs {
 
     async fn revoke(&self, client: &Client) -> Result<(), Failure> {
         let (principal, path) = (self.from.principal(), &self.path);
-        let changed = client.grants().revoke(target(path), principal.clone(), self.rights).await;
+        let changed = client.grants().revoke(path.target(), principal.clone(), self.rights).await;
         let ChangedGrant { place, before, after } = changed.map_err(|error| explain(error, path))?;
         // A typing error must not look like a success.
         if before.is_empty() {
@@ -130,7 +129,7 @@ impl RevokeArgs {
             note(format_args!("{principal} has {after} on {path}"));
         }
         // A user who has revoked its own rights cannot look any more.
-        for grant in client.grants().on(target(path)).await.unwrap_or_default() {
+        for grant in client.grants().on(path.target()).await.unwrap_or_default() {
             let kept = grant.rights & self.rights;
             if grant.principal == principal && grant.directory != place.inode && !kept.is_empty() {
                 note(format_args!("note: it keeps {kept} there through its grant on {}", grant.name.or_root()));
@@ -157,14 +156,14 @@ impl GrantsArgs {
     pub fn run(self) -> Result<(), Failure> {
         let grants = run_with_client(
             |world| self.cluster.of([&self.path])?.client(world),
-            async |_, client| match client.grants().on(target(&self.path)).await {
+            async |_, client| match client.grants().on(self.path.target()).await {
                 Err(ClientError::NotFound { .. }) => Err(self.path.not_found()),
                 grants => Ok(grants?),
             },
         )?;
         let reports: Vec<GrantReport> = grants.into_iter().rev().map(GrantReport::from).collect();
         if self.json {
-            return reports.iter().try_for_each(|report| print(json::line(report) + "\n"));
+            return print_lines(&reports);
         } else if reports.is_empty() {
             note(format_args!("no grant applies to {}; administrators need none", self.path));
             return Ok(());
@@ -176,10 +175,6 @@ impl GrantsArgs {
 /// Parses the directory of a grant. An unset variable must not mean the root.
 fn directory() -> impl TypedValueParser<Value = RemotePath> {
     remote_path().try_map(|path| if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) })
-}
-
-fn target(path: &RemotePath) -> FileTarget {
-    path.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into)
 }
 
 fn explain(error: ClientError, path: &RemotePath) -> Failure {

@@ -6,8 +6,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::output::{note, print};
+use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
 use dfs_client::report::GroupMembersReport;
@@ -107,7 +106,7 @@ impl GroupsArgs {
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let groups = GroupMembersReport::all(client.users().list().await?);
     if as_json {
-        return groups.iter().try_for_each(|report| print(json::line(report) + "\n"));
+        return print_lines(&groups);
     } else if groups.is_empty() {
         note("no group has members; see `dfs-cli groups add --help`");
         return Ok(());

@@ -8,8 +8,7 @@ use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
 use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
-use crate::view::json;
-use crate::view::output::{note, print, show};
+use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
 use dfs_client::report::{UserReport, UserRightsReport};
@@ -203,7 +202,7 @@ impl IssueArgs {
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let users: Vec<UserReport> = client.users().list().await?.into_iter().map(UserReport::from).collect();
     if as_json {
-        return users.iter().try_for_each(|report| print(json::line(report) + "\n"));
+        return print_lines(&users);
     } else if users.is_empty() {
         note("no user was added; see `dfs-cli users add --help`");
         return Ok(());

@@ -5,8 +5,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::output::{note, print};
+use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::report::{LockReport, SessionReport};
@@ -56,7 +55,7 @@ impl LocksArgs {
             reports.push(SessionReport::new(session, claims));
         }
         if self.json {
-            return reports.iter().try_for_each(|report| print(json::line(report) + "\n"));
+            return print_lines(&reports);
         } else if reports.is_empty() {
             note("there are no sessions and no locks");
             return Ok(());

@@ -6,8 +6,7 @@ use crate::command::name_argument::directory_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::output::print;
+use crate::view::output::{print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
 use dfs_client::report::UsageReport;
@@ -106,7 +105,7 @@ impl UsageLines {
     fn flush(&mut self) -> Result<(), Failure> {
         let reports = std::mem::take(&mut self.waiting);
         if self.as_json || reports.is_empty() {
-            return print(reports.iter().map(|report| json::line(report) + "\n").collect::<String>());
+            return print_lines(&reports);
         }
         let table = table(&reports);
         print(if std::mem::replace(&mut self.has_heading, true) { table.without_heading() } else { table })

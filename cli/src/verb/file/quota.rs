@@ -6,8 +6,7 @@ use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::output::{note, print};
+use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgGroup, Args};
 use dfs_client::report::QuotaReport;
@@ -76,7 +75,7 @@ impl QuotaArgs {
         )?;
         let Some(quotas) = quotas else { return Ok(()) };
         if self.json {
-            return print(quotas.iter().map(|info| json::line(&QuotaReport::from(info)) + "\n").collect::<String>());
+            return print_lines(quotas.iter().map(QuotaReport::from));
         }
         match path {
             _ if !quotas.is_empty() => print(table(&quotas))?,

@@ -14,8 +14,8 @@ use crate::view::moment::utc;
 use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::Args;
+use dfs_client::Client;
 use dfs_client::report::{FileReport, GroupReport, StatReport, chunk_count};
-use dfs_client::{Client, FileTarget, InodeId};
 use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::unit::{ByteCount, ChunkSize};
@@ -56,7 +56,7 @@ impl StatArgs {
     }
 
     async fn show(&self, client: &Client, path: &RemotePath) -> Result<(), Failure> {
-        let target = path.name.clone().map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from);
+        let target = path.target();
         match client.tree().find(target).await? {
             Some(ListEntry::Directory(info)) => directory::show(client, path, &info, self.json).await,
             Some(ListEntry::File(file)) if !path.is_directory() => self.show_file(client, &file).await,

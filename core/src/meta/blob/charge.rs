@@ -7,7 +7,6 @@ use crate::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
 use crate::meta::record::{Amount, Charges, OpenBlob, UploadRecord};
 use crate::meta::state::{Transaction, UNREPORTED, UPLOADS};
 use crate::meta::table::{MetadataError, StateError};
-use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use crate::unit::ChunkSize;
 
@@ -49,7 +48,7 @@ pub fn update(tx: &mut Transaction<'_>, open: &OpenBlob, chunk_size: ChunkSize) 
 /// Fails with [`Refusal::TooManyUploads`] if the caller has storage nodes for too many unreported bytes.
 pub fn check_unreported(tx: &Transaction<'_>) -> Result<(), MetadataError> {
     let is_within =
-        tx.request.is_privileged || tx.get(UNREPORTED, key(&tx.request.user))? <= Some(UNREPORTED_BYTES_MAX);
+        tx.request.is_privileged || tx.get(UNREPORTED, tx.request.user.clone())? <= Some(UNREPORTED_BYTES_MAX);
     if is_within { Ok(()) } else { Err(Refusal::TooManyUploads.into()) }
 }
 
@@ -62,13 +61,9 @@ fn count_unreported(
     upload: &UploadRecord,
     change: fn(u64, u64) -> u64,
 ) -> Result<(), StateError> {
-    match change(UNREPORTED.get(&tx.state, key(&upload.user))?.unwrap_or(0), upload.charge.unreported_bytes) {
-        0 => tx.delete(UNREPORTED, key(&upload.user)),
-        bytes => tx.put(UNREPORTED, key(&upload.user), &bytes),
+    match change(UNREPORTED.get(&tx.state, upload.user.clone())?.unwrap_or(0), upload.charge.unreported_bytes) {
+        0 => tx.delete(UNREPORTED, upload.user.clone()),
+        bytes => tx.put(UNREPORTED, upload.user.clone(), &bytes),
     }
     Ok(())
-}
-
-fn key(user: &str) -> NameBytes {
-    user.as_bytes().into()
 }

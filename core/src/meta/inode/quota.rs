@@ -89,10 +89,7 @@ pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<V
 
 /// Returns the whole name that a directory has or had last. That of the root is empty.
 pub fn directory_name(view: &dyn StateReader, directory: InodeId) -> Result<NameBytes, StateError> {
-    if directory == InodeId::ROOT {
-        return Ok(NameBytes::default());
-    }
-    Ok((&description::name_of(view, directory, &inodes::referred(view, directory)?)?).into())
+    description::whole_name_of(view, directory, &inodes::referred(view, directory)?)
 }
 
 fn check(

@@ -151,7 +151,7 @@ tables! {
     /// The directories that have more of these items than their quota allows.
     0x55 EXCESS_TRASH: Table<InodeId, ()> => ExcessTrash;
     /// For each user, the bytes that open uploads have storage nodes for and have not reported.
-    0x56 UNREPORTED: Table<NameBytes, u64> => Unreported;
+    0x56 UNREPORTED: Table<String, u64> => Unreported;
 
     /// The users that were added, by name.
     0x60 USERS: Table<String, UserRecord> => User;

@@ -110,7 +110,7 @@ impl Tables {
                 }
                 StateRecord::TrashBelow(key, item) => all.sums.trash_below.extend([(key, item)]),
                 StateRecord::ExcessTrash(directory, ()) => all.sums.excess_trash.extend([directory]),
-                StateRecord::Unreported(user, bytes) => all.sums.unreported.extend([(user.to_string(), bytes)]),
+                StateRecord::Unreported(user, bytes) => all.sums.unreported.extend([(user, bytes)]),
                 StateRecord::RequestOrder(number, request) => all.request_order.push((number, request)),
                 _ => {}
             }

@@ -31,6 +31,7 @@ pub mod position;
 pub mod prepared;
 pub mod quorum;
 pub mod range;
+pub mod recent_writes;
 pub mod refusal;
 pub mod repair;
 pub mod resume;

@@ -107,9 +107,6 @@ pub const PREPARED_BLOBS_MAX: usize = 4096;
 pub const QUOTA_NEARLY_FULL_PERCENT: u64 = 90;
 /// Maximum number of entries that one request to check the sums of usage reads.
 pub const RECOUNTED_ENTRIES_MAX: usize = 4096;
-/// Maximum number of open uploads of one file name that are listed and can be resumed. If there are more, the oldest
-/// are left out. They can still be committed.
-pub const OPEN_UPLOADS_PER_NAME_MAX: usize = 256;
 /// Maximum number of open uploads of one file name that are checked when a client resumes an upload. The newest are
 /// checked first.
 pub const RESUME_CANDIDATES_MAX: usize = 16;
@@ -135,6 +132,8 @@ pub const ORDERS_PER_HEARTBEAT_MAX: usize = 256;
 pub const FREED_BLOBS_PER_HEARTBEAT_MAX: usize = 4096;
 /// Maximum number of chunks about which a storage node asks at once whether a file can use them.
 pub const INVENTORY_PAGE_MAX: usize = 1024;
+/// Maximum number of recently written chunks that a storage node remembers until it knows that files use them.
+pub const RECENT_WRITES_MAX: usize = 256 * 1024;
 /// Maximum number of surplus copies that a storage node asks to delete at once. Writers wait while they are deleted.
 pub const DROPPED_COPIES_MAX: usize = 256;
 /// Time for which deleted and replaced files can be restored even if storage nodes have little free space, in milliseconds.
@@ -144,6 +143,9 @@ pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
 /// Time for which readers keep the bytes that edits and merges have displaced, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
+/// Uploads wait while a directory with a quota keeps more displaced bytes than this, and than twice its quota. They cannot be
+/// freed early, so this allows overwriting at 73 MiB/s.
+pub const DISPLACED_BYTES_ALLOWED: u64 = 64 << 30;
 /// Amount of freed displaced data that asks for a backup, so that its space returns before the next regular one. In bytes,
 /// without replication. Within these bounds, [`DISPLACED_PART_PER_BACKUP`] decides.
 pub const DISPLACED_BYTES_PER_BACKUP: RangeInclusive<u64> = (1 << 20)..=(4 << 30);
@@ -161,8 +163,11 @@ pub const CHANGED_MEMBERS_MAX: usize = 256;
 pub const DIRECTORY_GRANTS_MAX: usize = 64;
 /// Maximum number of further names of a file at which a request with its id is judged.
 pub const JUDGED_LINKS_MAX: usize = 64;
-/// Maximum number of grants and directories that one request reads to find the ways to the grants of its caller.
-pub const WAY_READS_MAX: usize = 4096;
+/// Number of grants and directories from which a request finds no more ways to the grants that one user has given to its caller.
+/// All administrators count as one user.
+pub const WAY_READS_PER_AUTHOR_MAX: usize = 4096;
+/// The same for the grants of all users together. Those of administrators are read in any case.
+pub const WAY_READS_MAX: usize = 8 * WAY_READS_PER_AUTHOR_MAX;
 /// Maximum number of items of the trash that a purge passes over because its caller may not purge them.
 pub const PURGE_PASSED_MAX: usize = 4096;
 /// Time after which a token to read chunks expires, in milliseconds. A withdrawn grant ends at storage nodes this much later.
@@ -175,8 +180,13 @@ pub const SESSION_LABEL_BYTES_MAX: usize = 512;
 pub const SESSION_SLOTS: usize = 32;
 /// Maximum number of files that one session locks or holds. One log entry releases all of them.
 pub const CLAIMED_FILES_MAX: u32 = 16 * 1024;
-/// Maximum number of locked ranges of one file, in all sessions. A session that only holds the file counts as one.
+/// Maximum number of locked ranges of one file, in all sessions. A session that only holds the file counts as one. A user can
+/// have as many as it leaves to others.
 pub const FILE_LOCKS_MAX: usize = 2048;
+/// Maximum number of locked ranges and held files of one user, in all its sessions. Administrators have no limit.
+pub const USER_LOCKS_MAX: u64 = 256 * 1024;
+/// Number of claims for which the leader checks at once whether their users still have the rights.
+pub const CLAIMS_CHECKED_AT_ONCE: usize = 256;
 /// Maximum time for which the leader holds the request of a client that waits for a lock, in milliseconds.
 pub const LOCK_WAIT_MS: u64 = 2000;
 /// Maximum number of such requests that the leader holds at once. It replies to further ones at once.
@@ -187,8 +197,8 @@ pub const CHECKED_INODES_MAX: usize = 1024;
 pub const LINKS_MAX: u32 = 65_000;
 /// Number of inode ids that a client reserves at a time.
 pub const RESERVED_INODES: u64 = 1024;
-/// Maximum number of reservations of inode ids that are not used up. If there are more, the oldest one ends.
-pub const INODE_RESERVATIONS_MAX: u64 = 65_536;
+/// Maximum number of reservations of inode ids that one user has not used up. If it has more, its oldest one ends.
+pub const INODE_RESERVATIONS_MAX: u64 = 16 * 1024;
 /// How far the clock of a client may be ahead of the leader's, in milliseconds. A later time is replaced by the leader's.
 pub const CLIENT_CLOCK_AHEAD_MAX_MS: u64 = 5 * 60 * 1000;
 /// Maximum number of items of the trash that one Raft entry removes from the state, or purges.
@@ -292,6 +302,12 @@ pub const HEALTH_HISTORY_MAX: usize = 16;
 pub const REQUESTS_KEPT_MAX: u64 = 400_000;
 /// Maximum total size of the results of administrative requests that are kept for retries, in bytes.
 pub const REQUESTS_KEPT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A kept result of more bytes than this is large. A few such results can push out many others.
+pub const SMALL_RESULT_BYTES_MAX: u64 = 512;
+/// A user with more bytes of large results than this has to wait before it pushes out a young result.
+pub const LARGE_RESULT_BYTES_ALLOWED: u64 = REQUESTS_KEPT_BYTES_MAX / 16;
+/// Age up to which a kept result is young, in cluster time.
+pub const YOUNG_RESULT_MS: u64 = 30 * 1000;
 /// Maximum number of expired request results that are removed with each Raft entry. This limits the work per entry. The
 /// next entries remove the others.
 pub const REQUESTS_EXPIRED_PER_ENTRY_MAX: usize = 8;
@@ -454,7 +470,6 @@ const _: () = {
     assert!(FILE_LOCKS_MAX * 64 < COMMAND_BYTES_MAX, "the locks of a file fit the log, and a page");
     assert!(COMMAND_BYTES_MAX <= RAFT_APPEND_BYTES_MAX, "an entry fits an append");
     assert!(RAFT_APPEND_BYTES_MAX < RAFT_MESSAGE_BYTES_MAX, "an append fits a message");
-    assert!(RESUME_CANDIDATES_MAX <= OPEN_UPLOADS_PER_NAME_MAX);
     assert!(CLIENT_IN_FLIGHT_BYTES >= CHUNK_BYTES_MAX as usize);
     assert!(READ_STILL_MIN_MS <= READ_STILL_MAX_MS && READ_STILL_MAX_MS < 1000, "a bad node costs less than a second");
     assert!(DISK_PIECE_BYTES.is_multiple_of(BLOCK_BYTES as usize), "a piece consists of blocks");

@@ -44,6 +44,7 @@ mod upkeep;
 mod tests;
 
 pub use access::Access;
+pub use access::lost_claim::{ClaimId, TakeClaims, claims_without_rights};
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
@@ -65,7 +66,7 @@ pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};
 pub use replica::group_facts::{chunk_facts, group_facts};
-pub use replica::inventory::check_inventory;
+pub use replica::inventory::{check_inventory, check_writes};
 pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::surplus::UncountCopies;
 pub use session::lifetime::all_sessions;

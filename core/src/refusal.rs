@@ -294,7 +294,7 @@ pub enum Refusal {
     /// The session has expired, or an administrator or a recovery has ended it. Its locks are lost.
     #[error("the session has ended")]
     SessionEnded,
-    /// The cluster has too many sessions, the session too many files, or the file too many locks.
+    /// The cluster has too many sessions, the session too many files, or the file or the user too many locks.
     #[error("there are too many locks")]
     TooManyLocks,
     /// The request would raise the usage of a directory above its quota.
@@ -359,6 +359,9 @@ pub enum Refusal {
     /// A directory would have more than [`DIRECTORY_GRANTS_MAX`] grants.
     #[error("a directory cannot have more than {DIRECTORY_GRANTS_MAX} grants")]
     TooManyGrants,
+    /// The user of a session has lost the rights for its locks on a file, and the session has not released the file since.
+    #[error("the lock on this file has ended with the right that it needed")]
+    LockLost,
 }
 
 impl Refusal {

@@ -43,9 +43,14 @@ pub struct Token {
     pub mac: [u8; MAC_BYTES],
 }
 
-/// Proves that a storage node has a durable copy of a chunk: the first half of an HMAC-SHA-256 with the key of this node.
+/// Proves that a storage node has a durable copy of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyProof([u8; MAC_BYTES]);
+pub struct CopyProof {
+    /// The length of the copy in bytes. Quotas depend on it, so the word of a client is not enough.
+    length: u32,
+    /// The first half of an HMAC-SHA-256 with the key of the node.
+    mac: [u8; MAC_BYTES],
+}
 
 /// Begins the message of each [`CopyProof`], and of no token.
 const COPY_PROOF: u8 = u8::MAX;
@@ -128,16 +133,17 @@ impl StoreKey {
         Token { expires, mac: first_half(hmac(&self.0, &(permission, expires))) }
     }
 
-    /// Proves that the storage node with this key has a durable copy of a chunk.
+    /// Proves that the storage node with this key has a durable copy of a chunk, of `length` bytes.
     #[must_use]
-    pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest) -> CopyProof {
-        CopyProof(first_half(hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum))))
+    pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
+        CopyProof { length, mac: first_half(hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, length))) }
     }
 
-    /// Returns true if the storage node with this key has proved that it has a durable copy of a chunk.
+    /// Returns the length in bytes of a chunk, if the storage node with this key has proved that it has a durable copy.
     #[must_use]
-    pub fn proves(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, proof: &CopyProof) -> bool {
-        hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum)).verify_truncated_left(&proof.0).is_ok()
+    pub fn proved_length(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, proof: &CopyProof) -> Option<u32> {
+        let mac = hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, proof.length));
+        mac.verify_truncated_left(&proof.mac).ok().map(|()| proof.length)
     }
 
     /// Signs a committed position with the key of the metadata leaders.
@@ -229,12 +235,13 @@ mod tests {
     #[test]
     fn a_proof_is_valid_for_one_copy() {
         let (chunk, checksum) = (ChunkId { blob: BLOB, index: ChunkIndex(3) }, Digest::of(b"a"));
-        let proof = key(1, 1).prove(chunk, Epoch(1), checksum);
-        assert!(key(1, 1).proves(chunk, Epoch(1), checksum, &proof));
-        assert!(!key(2, 1).proves(chunk, Epoch(1), checksum, &proof));
-        assert!(!key(1, 1).proves(chunk, Epoch(2), checksum, &proof));
-        assert!(!key(1, 1).proves(chunk, Epoch(1), Digest::of(b"b"), &proof));
-        assert!(!key(1, 1).proves(chunk, Epoch(1), checksum, &CopyProof::default()));
+        let proof = key(1, 1).prove(chunk, Epoch(1), checksum, 9);
+        assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &proof), Some(9));
+        assert_eq!(key(2, 1).proved_length(chunk, Epoch(1), checksum, &proof), None);
+        assert_eq!(key(1, 1).proved_length(chunk, Epoch(2), checksum, &proof), None);
+        assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), Digest::of(b"b"), &proof), None);
+        assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof { length: 1, ..proof }), None);
+        assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof::default()), None);
     }
 
     #[test]

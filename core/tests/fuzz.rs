@@ -43,7 +43,7 @@ const CALLS: &[Call] = calls! {
     Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
     WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
     Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
-    ShowGrants,
+    ShowGrants, CheckWrites,
 };
 
 /// The messages that are on a stream between a request and its reply, or in place of the reply.

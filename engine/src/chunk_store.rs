@@ -242,7 +242,12 @@ pub enum BeginWrite {
     /// The chunk can be written with this writer.
     Write(ChunkWriter),
     /// The chunk is already stored durably and has this checksum.
-    Held(Digest),
+    Held {
+        /// The checksum of the stored chunk.
+        checksum: Digest,
+        /// Its length in bytes.
+        length: u32,
+    },
 }
 
 /// A handle to the chunk store, which keeps the chunks of a storage node on its disk. Clones refer to the same store.

@@ -253,6 +253,7 @@ impl Opening<'_> {
             latencies: MeasuredLatencies::default(),
             clients: ClientActivity::default(),
             traffic: Arc::default(),
+            writes: Arc::default(),
             time: LastClusterTime::default(),
         };
         let revocations = RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;

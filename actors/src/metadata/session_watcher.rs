@@ -1,4 +1,5 @@
-//! `SessionWatcher`: ends the sessions of clients that have stopped renewing them.
+//! `SessionWatcher`: ends the sessions of clients that have stopped renewing them, and the claims of users who have lost their
+//! rights.
 //!
 //! The actor owns the [`LeaseTable`]. It receives renewals from the `NamespaceActor`, and the list of sessions from a task of its
 //! own, which also ends the expired ones. In the supervision tree of a metadata node, it starts before the `NamespaceActor`. After a
@@ -9,7 +10,7 @@ use crate::runtime::seat::Seat;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
 use dfs_core::limit::LOCK_WAITERS_MAX;
-use dfs_core::meta::{self, Caller};
+use dfs_core::meta::{self, Caller, ClaimId};
 use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Decision, EndSession};
@@ -166,18 +167,21 @@ impl SessionState {
 }
 
 async fn check_regularly(arguments: SessionArguments) {
+    let mut checked_claim = None;
     loop {
         sleep(CHECK_INTERVAL).await;
         if arguments.raft.is_leader()
             && arguments.raft.check_history().is_ok()
-            && let Err(refusal) = check(&arguments).await
+            && let Err(refusal) = check(&arguments, &mut checked_claim).await
         {
             tracing::debug!(%refusal, "the sessions were not checked");
         }
     }
 }
 
-async fn check(SessionArguments { raft, handle, events, .. }: &SessionArguments) -> Result<(), Refusal> {
+/// Ends the expired sessions, and checks the rights for the claims that follow `checked_claim`.
+async fn check(arguments: &SessionArguments, checked_claim: &mut Option<ClaimId>) -> Result<(), Refusal> {
+    let SessionArguments { raft, handle, events, .. } = arguments;
     if raft.read_local(|view| meta::counters(view)).await?.sessions == 0 {
         return Ok(());
     }
@@ -187,5 +191,13 @@ async fn check(SessionArguments { raft, handle, events, .. }: &SessionArguments)
     for session in handle.seat.ask(message, Instant::now() + CHECK_INTERVAL).await? {
         handle.end(raft, events, session, &Caller::Cluster).await?;
     }
+    let after = *checked_claim;
+    let (forbidden, next) = raft.read_local(move |view| meta::claims_without_rights(view, after)).await?;
+    if !forbidden.claims.is_empty() {
+        tracing::info!(claims = forbidden.claims.len(), "taking locks from users who have lost their rights");
+        raft.write(forbidden).await?;
+        handle.wake(None);
+    }
+    *checked_claim = next;
     Ok(())
 }

@@ -20,6 +20,7 @@ use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::{ORDER_WITHIN_MS, PENDING_COPY_WITHIN_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
+use dfs_core::token::CopyProof;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{CopyPermit, ReplicaWritten};
 use dfs_core::wire::membership::{LateReport, Order, OrderOutcome, OrderTask, Receipt, Report};
@@ -193,7 +194,7 @@ impl ReplicatorState {
             CopyOrigin::Upload { length } => {
                 if let (Ok(written), Some(target)) = (outcome, target) {
                     let holders = vec![target.node, self.node.id];
-                    let proofs = vec![written.proof, self.node.prove(chunk, epoch, checksum)];
+                    let proofs = vec![written.proof, self.node.prove(chunk, epoch, checksum, length)];
                     let report = LateReport { chunk, epoch, length, checksum, holders };
                     self.node.reports.add(Report::Copies { report, proofs });
                 }
@@ -216,7 +217,8 @@ async fn make(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten, C
         let found = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
         let found = node.scope.timeout(VERIFY_WITHIN, found).await.unwrap_or(Err(Refusal::ChunkUnreadable));
         let checksum = found.map_err(CopyError::Source)?;
-        return Ok(ReplicaWritten { checksum, proof: node.prove(chunk, epoch, checksum) });
+        // A node needs no proof for its own copy.
+        return Ok(ReplicaWritten { checksum, proof: CopyProof::default() });
     };
     let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
     copy_to(node, CopyJob { chunk, epoch, target, permit }, None).await

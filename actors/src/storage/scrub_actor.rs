@@ -3,10 +3,12 @@
 //! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata leader, and repaired.
 //! - Some minutes after each start and then daily, it compares all its chunks with the metadata (`inventory`). In between,
 //!   it deletes the copies that the leader names as surplus.
+//! - It asks about new chunks within seconds, and deletes those that no file can use (`recent_writes`).
 //!
-//! Both tasks go through the index in the order of its keys, with pauses.
+//! The first two tasks go through the index in the order of its keys, with pauses.
 
 mod inventory;
+mod recent_writes;
 
 use crate::runtime::seat::Seat;
 use crate::storage::storage_node::StorageNode;
@@ -151,7 +153,7 @@ pub struct ScrubActor;
 /// The state of a running [`ScrubActor`].
 pub struct ScrubState {
     #[allow(dead_code, reason = "held: they end with the actor")]
-    tasks: [OwnedTask<()>; 2],
+    tasks: [OwnedTask<()>; 3],
 }
 
 impl ScrubArguments {
@@ -221,7 +223,8 @@ impl Actor for ScrubActor {
     ) -> Result<ScrubState, ActorProcessingErr> {
         let scope = arguments.node.scope.clone();
         let inventories = scope.spawn(arguments.clone().take_inventories()).owned();
-        Ok(ScrubState { tasks: [inventories, scope.spawn(arguments.scrub()).owned()] })
+        let recent_writes = scope.spawn(arguments.clone().check_recent_writes()).owned();
+        Ok(ScrubState { tasks: [inventories, recent_writes, scope.spawn(arguments.scrub()).owned()] })
     }
 
     async fn handle(

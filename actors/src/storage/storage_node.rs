@@ -3,12 +3,14 @@
 use crate::storage::replicator::ReplicatorHandle;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, Epoch, NodeId, Role};
+use dfs_core::recent_writes::RecentWrites;
 use dfs_core::refusal::Refusal;
 use dfs_core::slowness::{ReplicaLatencies, SlowPeer};
 use dfs_core::time::ClusterTime;
 use dfs_core::token::{CopyProof, Permission, Token};
 use dfs_core::traffic::Traffic;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::membership::InventoryRecord;
 use dfs_engine::chunk_store::ChunkStore;
 use dfs_engine::report_outbox::ReportOutbox;
 use dfs_transport::lock::Mutex;
@@ -42,6 +44,8 @@ pub struct StorageNode {
     pub clients: ClientActivity,
     /// The transfers that this node has completed. Heartbeats send the totals to the metadata leader.
     pub traffic: Arc<Mutex<Traffic>>,
+    /// The chunks of uploads that may turn out to be left over.
+    pub writes: Arc<Mutex<RecentWrites>>,
     /// The cluster time in the last reply of the metadata leader.
     pub time: LastClusterTime,
 }
@@ -78,8 +82,13 @@ impl StorageNode {
 
     /// Proves to the metadata leader that this node has a durable copy of a chunk.
     #[must_use]
-    pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest) -> CopyProof {
-        self.store.key().map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum))
+    pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
+        self.store.key().map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum, length))
+    }
+
+    /// Records that a write for an upload has ended, whether it has succeeded or not.
+    pub fn record_write(&self, chunk: ChunkId, epoch: Epoch) {
+        self.writes.lock().handle_write(InventoryRecord { chunk, epoch });
     }
 
     /// Records how long a replica took to store a chunk after it had received the last byte.

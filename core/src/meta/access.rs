@@ -12,6 +12,7 @@ pub mod change;
 pub mod grant;
 mod listing;
 mod lock;
+pub mod lost_claim;
 mod permit;
 mod query;
 mod upload;

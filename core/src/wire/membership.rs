@@ -231,6 +231,24 @@ pub struct CheckedInventory {
     pub drops: u32,
 }
 
+/// Asks whether files use the chunks that clients have recently written to a storage node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckWrites {
+    /// The chunks, at most [`INVENTORY_PAGE_MAX`](crate::limit::INVENTORY_PAGE_MAX).
+    pub records: Vec<InventoryRecord>,
+    /// See [`Heartbeat::deleted_before`]. Chunks of these blobs were written after their deletion.
+    pub deleted_before: u64,
+}
+
+/// The reply to [`CheckWrites`]. The node keeps the chunks that are in neither list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedWrites {
+    /// The indexes in `records` of the chunks that no file can ever use. The node deletes them.
+    pub left_over: Vec<u32>,
+    /// The indexes in `records` of the chunks about which the node should ask again.
+    pub undecided: Vec<u32>,
+}
+
 /// Asks whether a storage node may delete its copies of these chunks, because there are enough others. Nobody must be able
 /// to write the chunks on this node until they are deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -105,6 +105,7 @@ crate::requests! {
         4  drop_copies        DropCopies        => DroppedCopies     [Storage] Role;
         5  fetch_revocations  FetchRevocations  => SignedRevocations [Storage] Role;
         6  return_revocations ReturnRevocations => ()                [Storage] Role;
+        7  check_writes       CheckWrites       => CheckedWrites     [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.

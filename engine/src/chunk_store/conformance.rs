@@ -172,7 +172,7 @@ pub async fn put(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, bytes: &[u8])
     let sums = ChunkSums::of(bytes);
     let mut writer = match store.begin_write(chunk, epoch, sums.length).await? {
         BeginWrite::Write(writer) => writer,
-        BeginWrite::Held(checksum) => {
+        BeginWrite::Held { checksum, .. } => {
             assert_eq!(checksum, sums.checksum(), "other bytes are held for {chunk}");
             return Ok(());
         }
@@ -221,7 +221,7 @@ async fn close(store: ChunkStore) {
 
 async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> Option<Digest> {
     match store.begin_write(chunk, epoch, length).await {
-        Ok(BeginWrite::Held(checksum)) => Some(checksum),
+        Ok(BeginWrite::Held { checksum, .. }) => Some(checksum),
         _ => None,
     }
 }
@@ -229,7 +229,7 @@ async fn held(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, length: u32) -> 
 async fn writer(store: &ChunkStore, chunk: ChunkId, length: u32) -> super::ChunkWriter {
     match store.begin_write(chunk, Epoch(1), length).await {
         Ok(BeginWrite::Write(writer)) => writer,
-        Ok(BeginWrite::Held(_)) => panic!("{chunk} is held"),
+        Ok(BeginWrite::Held { .. }) => panic!("{chunk} is held"),
         Err(error) => panic!("{chunk} cannot be written: {error}"),
     }
 }

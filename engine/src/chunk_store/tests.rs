@@ -78,7 +78,7 @@ async fn a_new_chunk_gets_its_region_without_another_thread() {
     // Now and then a thread is needed, to query the free space.
     for number in (0..200).step_by(2) {
         put(&store, chunk(number), Epoch(1), &[1; 100]).await.unwrap();
-        assert!(matches!(store.begin_write(chunk(number), Epoch(1), 100).await, Ok(BeginWrite::Held(_))));
+        assert!(matches!(store.begin_write(chunk(number), Epoch(1), 100).await, Ok(BeginWrite::Held { .. })));
         if let Some(begun) = store.begin_write(chunk(number + 1), Epoch(1), 100).now_or_never() {
             return assert!(matches!(begun, Ok(BeginWrite::Write(_))));
         }

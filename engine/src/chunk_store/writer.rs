@@ -57,7 +57,7 @@ impl ChunkWriter {
         if let Some(held) = present
             && !(stored.damaged.contains(&key, &held) && held.layout.payload_length == length)
         {
-            return Ok(BeginWrite::Held(held.checksum));
+            return Ok(BeginWrite::Held { checksum: held.checksum, length: held.layout.payload_length });
         }
         ChunkWriter::reserve(lanes, claim, length, present, false, now).map(BeginWrite::Write)
     }

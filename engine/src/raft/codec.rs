@@ -13,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// The version byte of all stored values.
-const STORED_VERSION: u8 = 11;
+const STORED_VERSION: u8 = 12;
 /// No log reaches a higher index. Decoding refuses one, so that adding to an index cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 

@@ -7,7 +7,7 @@ use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, Reques
 use dfs_core::meta::inspect::{
     BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget, ExtentRecord, FileClaims,
     FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord, InodeReservation, OldVersion, QueueBounds,
-    ReceiptRecord, RequestRecord, Retention, SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage,
+    ReceiptRecord, RequestRecord, Resource, Retention, SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, VersionId, VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
@@ -61,8 +61,8 @@ pub struct StateTables {
     pub uses: BTreeSet<(BlobNumber, VersionId)>,
     /// The unfinished uploads, by the random number (nonce) that identifies each.
     pub uploads: BTreeMap<UploadNonce, UploadRecord>,
-    /// The blobs of unfinished uploads by file name, the newest first.
-    pub open_uploads: BTreeMap<NameBytes, Vec<BlobNumber>>,
+    /// The blobs of unfinished uploads by file name.
+    pub open_uploads: BTreeSet<(NameBytes, BlobNumber)>,
     /// The blobs of the uploads that a recovery has closed.
     pub abandoned: BTreeMap<BlobNumber, FreedBlob>,
     pub groups: BTreeMap<(BlobNumber, GroupIndex), GroupRecord>,
@@ -237,7 +237,7 @@ impl StateTables {
             }
             Some(StateRecord::Inode(inode, record)) => set_row(&mut self.inodes, inode, record, exists),
             Some(StateRecord::Link(link, ())) => set_key(&mut self.links, link, exists),
-            Some(StateRecord::InodeReservation(first, ids)) => set_row(&mut self.reservations, first, ids, exists),
+            Some(StateRecord::InodeReservation((_, first), ids)) => set_row(&mut self.reservations, first, ids, exists),
             Some(StateRecord::Extent(key, extent)) => set_row(&mut self.extents, key, extent, exists),
             Some(StateRecord::Range(key, count)) => set_row(&mut self.ranges, key, count, exists),
             Some(StateRecord::Share(key, share)) => set_row(&mut self.shares, key, share, exists),
@@ -258,7 +258,9 @@ impl StateTables {
                 set_key(&mut self.uses, (blob, VersionId { inode, created }), exists);
             }
             Some(StateRecord::Upload(nonce, upload)) => set_row(&mut self.uploads, nonce, upload, exists),
-            Some(StateRecord::OpenUploads(name, blobs)) => set_row(&mut self.open_uploads, name, blobs, exists),
+            Some(StateRecord::OpenUpload((name, Reverse(blob)), ())) => {
+                set_key(&mut self.open_uploads, (name, blob), exists)
+            }
             Some(StateRecord::Abandoned(number, blob)) => set_row(&mut self.abandoned, number, blob, exists),
             Some(StateRecord::Group(group, record)) => set_row(&mut self.groups, group, record, exists),
             Some(StateRecord::Node(id, node)) => set_row(&mut self.nodes, id, node, exists),
@@ -282,7 +284,9 @@ impl StateTables {
             Some(StateRecord::Charge(directory, record)) => {
                 set_row(&mut self.charges, directory, record.charges, exists)
             }
-            Some(StateRecord::Unreported(user, bytes)) => set_row(&mut self.unreported, user, bytes, exists),
+            Some(StateRecord::Allotment((user, Resource::UnreportedBytes), bytes)) => {
+                set_row(&mut self.unreported, user, bytes, exists)
+            }
             Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
             _ => {}
         }

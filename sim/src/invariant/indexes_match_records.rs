@@ -6,7 +6,7 @@
 
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
-use dfs_core::id::{BlobNumber, GroupIndex};
+use dfs_core::id::GroupIndex;
 use dfs_core::location::Domains;
 use dfs_core::meta::inspect::{
     BlobState, EntryTarget, FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE, Retention, TrashItem,
@@ -14,7 +14,7 @@ use dfs_core::meta::inspect::{
 use dfs_core::name::NameBytes;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 #[derive(Default)]
@@ -50,7 +50,6 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     facts += compare("files", &counters.files, &files)?;
     facts += compare("bytes of files", &counters.file_bytes, &bytes)?;
     facts += compare("bytes in the trash", &counters.removed_bytes, &removed_bytes)?;
-    facts += compare("reservations of inode ids", &counters.inode_reservations, &(tables.reservations.len() as u64))?;
     let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed);
     let nodes: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
     facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
@@ -62,21 +61,18 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
 
 /// Checks the tables that lead to open and abandoned blobs. Returns the number of compared facts.
 fn check_uploads(tables: &StateTables) -> Result<u64, String> {
-    let (mut open, mut abandoned, mut names) =
-        (Vec::new(), BTreeSet::new(), BTreeMap::<NameBytes, Vec<BlobNumber>>::new());
+    let (mut open, mut abandoned) = (Vec::new(), BTreeSet::new());
     for (number, blob) in &tables.blobs {
         match &blob.state {
             BlobState::Open(upload) => open.push((upload.nonce, *number)),
             BlobState::Abandoned => drop(abandoned.insert((*number, blob.id(*number)))),
-            BlobState::Stored { .. } | BlobState::Freed => {}
+            BlobState::Stored { .. } | BlobState::Freed { .. } => {}
         }
     }
     let uploads = tables.uploads.iter().map(|(nonce, upload)| (*nonce, upload.blob)).collect();
     let mut facts = compare_tables("uploads", &uploads, &open.iter().copied().collect())?;
-    for (nonce, number) in open.iter().rev() {
-        names.entry((&tables.uploads[nonce].name).into()).or_default().push(*number);
-    }
-    facts += compare("uploads by name", &tables.open_uploads, &names)?;
+    let names = open.iter().map(|(nonce, number)| (NameBytes::from(&tables.uploads[nonce].name), *number)).collect();
+    facts += compare_tables("uploads by name", &tables.open_uploads, &names)?;
     facts += compare("open uploads", &tables.counters.open_uploads, &(open.len() as u64))?;
     let listed = tables.abandoned.iter().map(|(number, listed)| (*number, listed.blob)).collect();
     Ok(facts + compare_tables("abandoned uploads", &listed, &abandoned)?)
@@ -138,12 +134,13 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
         if groups != freed.groups as usize || groups > 0 && *number < counters.next_deletable {
             return Err(format!("freed blob {number} is {freed:?}, and has {groups} groups"));
         }
-        let is_freed = tables.blobs.get(&blob).is_some_and(|record| record.state == BlobState::Freed);
+        let is_freed =
+            tables.blobs.get(&blob).is_some_and(|record| record.state == BlobState::Freed { position: *number });
         if !is_freed || !(tables.queue(FREED_QUEUE).first..tables.queue(FREED_QUEUE).next).contains(number) {
             return Err(format!("{freed:?} cannot be number {number} in the list of freed blobs"));
         }
     }
-    let count = tables.blobs.values().filter(|record| record.state == BlobState::Freed).count();
+    let count = tables.blobs.values().filter(|record| matches!(record.state, BlobState::Freed { .. })).count();
     let bytes = tables.freed.values().map(|freed| freed.bytes).sum();
     let facts = tables.freed.len() as u64 + compare("freed blobs", &tables.freed.len(), &count)?;
     Ok(facts + compare("bytes of freed blobs", &counters.freed_bytes, &bytes)?)
@@ -177,6 +174,7 @@ mod tests {
     use super::super::tests::TestEvidence;
     use super::super::tests::state::{FILE, blob};
     use super::*;
+    use dfs_core::id::BlobNumber;
     use dfs_core::id::{BlobId, CommitNumber, NodeId, RequestId, UploadNonce};
     use dfs_core::meta::inspect::{FreedBlob, VersionId};
     use dfs_core::time::ClusterTime;
@@ -206,7 +204,7 @@ mod tests {
             fails(|state| {
                 let id = BlobId { number: BlobNumber(number), random: 0 };
                 state.freed.insert(0, FreedBlob { blob: id, groups, bytes });
-                state.blobs.entry(id.number).or_insert(blob(BlobState::Freed));
+                state.blobs.entry(id.number).or_insert(blob(BlobState::Freed { position: 0 }));
                 state.counters.freed_bytes = 7;
                 state.queues.entry(FREED_QUEUE).or_default().next = next_freed;
             })
@@ -229,7 +227,7 @@ mod tests {
         assert!(fails(|state| state.uploads.insert(UploadNonce(9), state.uploads[&UploadNonce(2)].clone())));
         assert!(fails(|state| state.blobs.insert(BlobNumber(3), blob(BlobState::Abandoned))));
         assert!(fails(|state| state.open_uploads.clear()));
-        assert!(fails(|state| state.open_uploads.insert("a".into(), vec![BlobNumber(1)])));
+        assert!(fails(|state| state.open_uploads.insert(("a".into(), BlobNumber(1)))));
         assert!(fails(|state| state.request_order.clear()));
         assert!(fails(|state| state.request_order.insert(1, RequestId(7))));
         assert!(fails(|state| state.request_order.insert(0, RequestId(7))));
@@ -246,6 +244,5 @@ mod tests {
         assert!(fails(|state| state.queues.entry(REQUEST_QUEUE).or_default().first = 1));
         assert!(fails(|state| state.counters.oldest_request = Some(ClusterTime(0))));
         assert!(fails(|state| state.queues.entry(RECEIPT_QUEUE).or_default().next += 1));
-        assert!(fails(|state| state.counters.inode_reservations += 1));
     }
 }

@@ -105,7 +105,8 @@ mod tests {
     /// Opens a session that has one lock on [`FILE`].
     fn open(state: &mut StateTables, id: u64, kind: LockKind, mode: LockMode, range: Range<u64>) {
         let (id, user, label) = (SessionId(id), String::new(), String::new());
-        let record = SessionRecord { user, label, opened: FileTime(0), files: 1, slots: [0; SESSION_SLOTS] };
+        let (opened, slots) = (FileTime(0), [0; SESSION_SLOTS]);
+        let record = SessionRecord { user, is_privileged: true, label, opened, files: 1, locks: 1, slots };
         state.sessions.insert(id, record);
         state.claims.entry(FILE).or_default().0.insert(id, vec![Lock { kind, mode, range, process: 1 }]);
         state.claimed_by.insert((id, FILE));

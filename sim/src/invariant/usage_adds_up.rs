@@ -77,7 +77,11 @@ impl Recount {
                 TrashItem::Version(id) => {
                     tables.old_versions.get(&id).map_or(0, |old| old.version.totals().stored_bytes)
                 }
-                TrashItem::Change(_) => 0,
+                // Which blobs its file used then is no longer known.
+                TrashItem::Change(_) => {
+                    self.charge(&record.marked, record.stored_bytes, |charges| &mut charges.displaced);
+                    continue;
+                }
             };
             match key.retention {
                 Retention::Grace | Retention::Brief => self.charge(&record.marked, bytes, |charges| &mut charges.trash),

@@ -60,7 +60,7 @@ impl KnownBlob {
             BlobState::Open(_) => BlobStage::Open,
             BlobState::Stored { length, .. } => BlobStage::Stored(length),
             BlobState::Abandoned => BlobStage::Abandoned,
-            BlobState::Freed => BlobStage::Freed,
+            BlobState::Freed { .. } => BlobStage::Freed,
         };
         KnownBlob { random: record.random, chunk_size: record.chunk_size, stage }
     }
@@ -161,9 +161,7 @@ impl VersionsAreImmutable {
         }
         for (first, now) in &tables.reservations {
             let is_valid = match self.reservations.get(first) {
-                Some(before) => {
-                    before.user == now.user && before.used.iter().zip(now.used).all(|(old, new)| old & !new == 0)
-                }
+                Some(before) => before.used.iter().zip(now.used).all(|(old, new)| old & !new == 0),
                 None => new.contains(first) && first.0 + RESERVED_INODES <= new.end.0,
             };
             if !is_valid {

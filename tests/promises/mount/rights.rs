@@ -39,3 +39,31 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
         "#,
     );
 }
+
+#[test]
+fn a_lock_ends_with_the_grant_and_the_other_locks_of_the_mount_stay() {
+    needs!("flock");
+    let cluster = Cluster::shared();
+    let file = add_user(&cluster, "locker");
+    cluster.put("locker/file", b"old");
+    cluster.run(&["grant", "locker", "--user", "locker", "--allow", "read,write"]).succeeds();
+    Mounted::start(cluster, String::new(), &["--cluster", file.to_str().unwrap()]).run(
+        r#"
+        mkdir "$LOCAL/admin"; "$DFS" mount -d "$LOCAL/admin" --log "$LOCAL/admin.log"
+        trap '"$DFS" umount "$LOCAL/admin"' EXIT
+        exec 3>> locker/file 4>> home/locker/own; flock 3; flock 4
+        is_free() { flock -n "$LOCAL/admin/$1" true; }
+        fails '' is_free locker/file
+        "$DFS" revoke locker --user locker
+        soon is_free locker/file
+        "$DFS" grant locker --user locker --allow read,write
+        fails 'Input/output error' dd if=/dev/zero bs=1 count=1 of=locker/file conv=notrunc,fsync
+        is old "$DFS" cat locker/file
+        fails '' is_free home/locker/own; echo more >&4
+        exec 3>&-
+        appends() { flock locker/file sh -c 'printf new >> locker/file'; }
+        soon appends
+        is oldnew "$DFS" cat locker/file
+        "#,
+    );
+}

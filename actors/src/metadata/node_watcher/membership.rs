@@ -11,8 +11,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
-    CheckInventory, CheckedInventory, DropCopies, DroppedCopies, FetchRevocations, FreedBlobs, Heartbeat,
-    HeartbeatReply, LateReport, Order, OrderTask, Receipt, Register, Registered, Report, ReturnRevocations,
+    CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies, FetchRevocations,
+    FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt, Register, Registered, Report,
+    ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
@@ -51,6 +52,10 @@ impl WatcherArguments {
                 Ok(checked) => drop(inbound.exchange.reply(&checked).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
+            CheckWrites::METHOD => match self.check_writes(node, &inbound).await {
+                Ok(checked) => drop(inbound.exchange.reply(&checked).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
             DropCopies::METHOD => match self.drop_copies(node, &inbound).await {
                 Ok(dropped) => drop(inbound.exchange.reply(&dropped).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
@@ -77,6 +82,19 @@ impl WatcherArguments {
         let checked = self.raft.read(move |view| meta::check_inventory(view, node, &alive, &request)).await?;
         self.raft.check_history()?;
         Ok(if is_newest { checked } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..checked } })
+    }
+
+    async fn check_writes(&self, node: NodeId, inbound: &InboundRequest) -> Result<CheckedWrites, Refusal> {
+        let request: CheckWrites = inbound.decode()?;
+        if request.records.len() > INVENTORY_PAGE_MAX {
+            return Err(Refusal::TooLarge);
+        }
+        let mut checked = self.raft.read(move |view| meta::check_writes(view, node, &request)).await?;
+        if !checked.left_over.is_empty() && !self.is_proven_newest(node, inbound.deadline).await? {
+            checked.undecided.append(&mut checked.left_over);
+            checked.undecided.sort_unstable();
+        }
+        self.raft.check_history().map(|()| checked)
     }
 
     /// Returns true if `node` and all other storage nodes that are running have shown their positions to this leader. Until then,

@@ -26,7 +26,7 @@ const INVENTORY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Pause between two requests of an inventory.
 const INVENTORY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request of an inventory may take, including the search for the leader.
-const REQUEST_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 /// How long to wait for a reply of one metadata node.
 const LEADER_ATTEMPT: Duration = Duration::from_millis(LEADER_ATTEMPT_MS);
 /// Pause after an error of the disk, before the same chunk is read again.
@@ -38,7 +38,7 @@ const READ_BACK_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why an inventory was not completed.
 #[derive(Debug, thiserror::Error)]
-enum InventoryError {
+pub(super) enum InventoryError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
@@ -122,10 +122,14 @@ impl ScrubArguments {
         }
     }
 
+    pub(super) fn leader(&self) -> MetadataLeader {
+        MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT))
+    }
+
     fn inventory(&self) -> Result<Inventory<'_>, InventoryError> {
         Ok(Inventory {
             arguments: self,
-            leader: MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT)),
+            leader: self.leader(),
             incarnation: self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?,
             drops: 0,
             unknown: UnknownChunks::default(),
@@ -306,6 +310,6 @@ fn record(key: &RecordKey) -> InventoryRecord {
     InventoryRecord { chunk: key.chunk, epoch: key.epoch }
 }
 
-fn key(record: &InventoryRecord) -> RecordKey {
+pub(super) fn key(record: &InventoryRecord) -> RecordKey {
     RecordKey { chunk: record.chunk, epoch: record.epoch }
 }

@@ -21,7 +21,8 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     });
     let held = match allowed {
         Ok((blob, group, epoch)) => node.store.held(blob, group, epoch).await.map_err(Refusal::from).map(|chunks| {
-            let prove = |held: &HeldChunk| node.prove(ChunkId { blob, index: held.index }, epoch, held.checksum);
+            let prove =
+                |held: &HeldChunk| node.prove(ChunkId { blob, index: held.index }, epoch, held.checksum, held.length);
             let proofs: Vec<CopyProof> = chunks.iter().map(prove).collect();
             (chunks, proofs)
         }),

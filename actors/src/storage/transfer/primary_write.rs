@@ -67,7 +67,9 @@ pub async fn serve<T>(node: StorageNode, turn: impl Future<Output = T>, inbound:
     let Ok(_permit) = send.send_while(&WriteAnswer::Waiting, turn).await else {
         return drop(send.refuse(Refusal::Overloaded).await);
     };
-    match write(&node, &request, &mut send, &mut receive).await {
+    let outcome = write(&node, &request, &mut send, &mut receive).await;
+    node.record_write(request.chunk, request.epoch);
+    match outcome {
         Ok((written, length)) => {
             node.traffic.lock().writes.record(length, began.elapsed());
             let report = LateReport {
@@ -188,10 +190,10 @@ async fn write(
     let client = receive.connection().clone();
     let begin = on_disk(node, node.store.begin_write(request.chunk, request.epoch, request.length));
     match send.send_while(&WriteAnswer::Waiting, begin).await {
-        Ok(BeginWrite::Held(checksum)) => {
+        Ok(BeginWrite::Held { checksum, length }) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
-            let copying = Box::pin(held(node, request, checksum, &client));
-            Ok((send.send_while(&WriteReply::Waiting, copying).await?, request.length))
+            let copying = Box::pin(held(node, request, (checksum, length), &client));
+            Ok((send.send_while(&WriteReply::Waiting, copying).await?, length))
         }
         Ok(BeginWrite::Write(mut writer)) => {
             let is_eager = request.length <= EAGER_CHUNK_BYTES_MAX && receive.has_more();
@@ -221,10 +223,10 @@ async fn write(
 async fn held(
     node: &StorageNode,
     request: &AcceptedWrite,
-    checksum: Digest,
+    (checksum, length): (Digest, u32),
     client: &PeerConnection,
 ) -> Result<ChunkWritten, TransferError> {
-    let mut holders = vec![(node.id, node.prove(request.chunk, request.epoch, checksum))];
+    let mut holders = vec![(node.id, node.prove(request.chunk, request.epoch, checksum, length))];
     let mut copies: FuturesUnordered<_> = request
         .replicas
         .iter()
@@ -247,7 +249,7 @@ async fn held(
         }
     }
     drop(copies);
-    finish(node, request, request.length, checksum, holders)
+    finish(node, request, length, checksum, holders)
 }
 
 /// Waits for as long as further replicas may take once enough copies are durable.
@@ -462,7 +464,7 @@ impl<'a> Replication<'a> {
             return Err(self.too_few());
         }
         let agreeing = self.durable.iter().filter(|(_, written)| written.checksum == checksum);
-        let own = (self.node.id, self.node.prove(self.request.chunk, self.request.epoch, checksum));
+        let own = (self.node.id, self.node.prove(self.request.chunk, self.request.epoch, checksum, sums.length));
         let holders = std::iter::once(own).chain(agreeing.map(|(node, written)| (*node, written.proof))).collect();
         finish(self.node, self.request, sums.length, checksum, holders)
     }

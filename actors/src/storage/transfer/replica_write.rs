@@ -45,7 +45,11 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     let Ok(_permit) = send.keep_alive_while(timeout_at(inbound.deadline, permit)).await else {
         return drop(send.refuse(Refusal::Overloaded).await);
     };
-    match write(&node, &request, &mut send, &mut receive).await {
+    let outcome = write(&node, &request, &mut send, &mut receive).await;
+    if matches!(request.permit, CopyPermit::Upload { .. }) {
+        node.record_write(request.chunk, request.epoch);
+    }
+    match outcome {
         // If this reply is lost, the sender offers the chunk again, and this node replies that it already has the
         // chunk.
         Ok(written) => drop(send.send_message(&written).await.and_then(|()| send.finish())),
@@ -87,9 +91,9 @@ async fn write(
     receive: &mut ReceiveHalf,
 ) -> Result<ReplicaWritten, TransferError> {
     let writer = match send.keep_alive_while(Box::pin(on_disk(node, begin(node, request)))).await? {
-        BeginWrite::Held(checksum) => {
+        BeginWrite::Held { checksum, length } => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
-            return Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum) });
+            return Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum, length) });
         }
         BeginWrite::Write(writer) => writer,
     };
@@ -102,7 +106,7 @@ async fn write(
     if is_eager {
         send.send_message(&WriteAnswer::Send).await?;
     }
-    Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum) })
+    Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum, request.length) })
 }
 
 /// Receives the bytes of a chunk and makes them durable. Returns their checksum.
@@ -135,14 +139,14 @@ async fn store(
 async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite, Refusal> {
     let begin = || node.store.begin_write(request.chunk, request.epoch, request.length);
     let begun = begin().await?;
-    let BeginWrite::Held(_) = begun else { return Ok(begun) };
+    let BeginWrite::Held { .. } = begun else { return Ok(begun) };
     let Some(expected) = request.permit.expected() else { return Ok(begun) };
     let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
     match read_back_from_disk(node, key, expected).await {
         Ok(_) => Ok(begun),
         // The store now knows that the chunk is damaged, and accepts a new copy.
         Err(Refusal::ChunkDamaged) => match begin().await? {
-            BeginWrite::Held(_) => Err(Refusal::ChunkDamaged),
+            BeginWrite::Held { .. } => Err(Refusal::ChunkDamaged),
             writing @ BeginWrite::Write(_) => Ok(writing),
         },
         Err(refusal) => Err(refusal),

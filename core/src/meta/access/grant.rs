@@ -2,6 +2,7 @@
 
 use super::{Access, user};
 use crate::meta::inode::{description, grants, inodes, mark};
+use crate::meta::record::IndexedGrant;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::meta::tree::path;
@@ -39,7 +40,7 @@ impl Access<'_> {
         }
         let (mut page, mut room) = (Vec::new(), PageBudget::new(u32::MAX));
         let mut granted = grants::of(&request.principal, request.after);
-        while let Some(((principal, directory), rights)) = granted.next(self.view)? {
+        while let Some(((principal, directory), IndexedGrant { rights, .. })) = granted.next(self.view)? {
             let record = inodes::referred(self.view, directory)?;
             if record.links() == 0 {
                 continue;

@@ -11,19 +11,24 @@ use crate::name::FileName;
 use crate::wire::metadata::{ClaimInfo, FindConflict, FindUnlinked, ListClaims, ListSessions, SessionInfo};
 use std::time::Duration;
 
+/// A shared lock needs `read`, and an exclusive one `write`.
+pub(super) fn needed_for<'l>(locks: impl IntoIterator<Item = &'l Lock>) -> Rights {
+    locks.into_iter().fold(Rights::NONE, |needed, lock| match lock.mode {
+        LockMode::Shared => needed | Right::Read.into(),
+        LockMode::Exclusive => needed | Right::Write.into(),
+    })
+}
+
 impl Access<'_> {
-    /// A shared lock needs `read`, and an exclusive one `write`. Holding a file needs either. What a session has already needs no
-    /// right, so that it can release its locks one by one.
+    /// Holding a file needs `read` or `write`. What a session has already needs no right, so that it can release its locks one
+    /// by one.
     pub(in crate::meta) fn may_claim(&self, request: &SetClaim) -> Result<Permit, MetadataError> {
         let Some(locks) = request.locks.as_ref().filter(|_| !self.requester.is_privileged) else {
             return Ok(Permit::ALL);
         };
         let present = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
         let is_held = |lock: &Lock| present.iter().flatten().any(|held| held.covers(lock));
-        let needed = locks.iter().filter(|lock| !is_held(lock)).fold(Rights::NONE, |needed, lock| match lock.mode {
-            LockMode::Shared => needed | Right::Read.into(),
-            LockMode::Exclusive => needed | Right::Write.into(),
-        });
+        let needed = needed_for(locks.iter().filter(|lock| !is_held(lock)));
         if present.is_some() && needed.is_empty() {
             return self.permit(&FileTarget::Inode(request.inode));
         }

@@ -2,10 +2,10 @@
 
 use super::Access;
 use crate::id::InodeId;
-use crate::limit::WAY_READS_MAX;
+use crate::limit::{WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
 use crate::meta::inode::{grants, inodes};
 use crate::meta::record::Link;
-use crate::meta::table::{MetadataError, StateError};
+use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{EVERYONE, FileTarget, Principal, Right};
 use crate::name::NameBytes;
 use std::collections::BTreeMap;
@@ -39,6 +39,17 @@ impl Ways {
         prefixes
     }
 
+    /// Adds the way to a directory. Returns the number of directories that were read.
+    fn add(&mut self, view: &dyn StateReader, mut directory: InodeId) -> Result<usize, StateError> {
+        let known = self.links.len();
+        while !self.contains(directory)
+            && let Some(link) = inodes::referred(view, directory)?.first_link()
+        {
+            self.links.insert(std::mem::replace(&mut directory, link.directory), link.clone());
+        }
+        Ok(self.links.len() - known)
+    }
+
     fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
         let mut parts: Vec<&[u8]> = Vec::new();
         while directory != InodeId::ROOT {
@@ -53,26 +64,26 @@ impl Ways {
 }
 
 impl Access<'_> {
-    /// Finds the ways to the grants of the caller, with at most [`WAY_READS_MAX`] reads. Its own grants come first, and those to
-    /// everyone last.
+    /// Finds the ways to the grants of the caller, with a limited number of reads. Its own grants come first, and those to
+    /// everyone last. Anybody can give it grants, so each author has a limit of its own, and cannot hide those of others.
     pub(super) fn ways(&self) -> Result<Ways, StateError> {
         let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
         let groups = groups.map(|group| Principal::Group(group.to_owned()));
-        let (mut ways, mut reads) = (Ways::default(), 0);
+        let (mut ways, mut all_reads, mut reads_of) = (Ways::default(), 0, BTreeMap::<String, usize>::new());
         for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups) {
-            let mut granted = grants::of(&principal, None);
-            while reads < WAY_READS_MAX
-                && let Some(((_, mut directory), rights)) = granted.next(self.view)?
+            let mut granted = grants::by_author(&principal, None);
+            while let Some(((_, author, directory), rights)) = granted.next(self.view)?
+                && (author.is_empty() || all_reads < WAY_READS_MAX)
             {
-                ways.listable.extend(rights.has(Right::List).then_some(directory));
-                reads += 1;
-                while reads < WAY_READS_MAX && !ways.contains(directory) {
-                    reads += 1;
-                    let Some(link) = inodes::referred(self.view, directory)?.first_link().cloned() else { break };
-                    let above = link.directory;
-                    ways.links.insert(directory, link);
-                    directory = above;
+                let own_reads = reads_of.entry(author.clone()).or_default();
+                if *own_reads >= WAY_READS_PER_AUTHOR_MAX {
+                    granted = grants::by_author(&principal, Some(author));
+                    continue;
                 }
+                ways.listable.extend(rights.has(Right::List).then_some(directory));
+                let reads = 1 + ways.add(self.view, directory)?;
+                *own_reads += reads;
+                all_reads += reads;
             }
         }
         Ok(ways)

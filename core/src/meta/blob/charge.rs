@@ -4,8 +4,9 @@
 
 use crate::id::UploadNonce;
 use crate::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
-use crate::meta::record::{Amount, Charges, OpenBlob, UploadRecord};
-use crate::meta::state::{Transaction, UNREPORTED, UPLOADS};
+use crate::meta::cluster::allotment;
+use crate::meta::record::{Amount, Charges, OpenBlob, Resource, UploadRecord};
+use crate::meta::state::{Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::refusal::Refusal;
 use crate::unit::ChunkSize;
@@ -25,7 +26,7 @@ pub fn put(
     upload.charge.unreported_bytes = placed.saturating_sub(open.reported) * chunk_bytes;
     tx.usage.charge(&upload.marked, reservation(&upload));
     tx.usage.credit = upload.charge.credit;
-    count_unreported(tx, &upload, u64::saturating_add)?;
+    allotment::add(tx, &upload.user, Resource::UnreportedBytes, upload.charge.unreported_bytes.cast_signed())?;
     tx.put(UPLOADS, open.nonce, &upload);
     Ok(())
 }
@@ -34,7 +35,7 @@ pub fn put(
 pub fn take(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<UploadRecord, StateError> {
     let upload = UPLOADS.referred(&tx.state, nonce)?;
     tx.usage.charge(&upload.marked, -reservation(&upload));
-    count_unreported(tx, &upload, u64::saturating_sub)?;
+    allotment::add(tx, &upload.user, Resource::UnreportedBytes, -upload.charge.unreported_bytes.cast_signed())?;
     tx.delete(UPLOADS, nonce);
     Ok(upload)
 }
@@ -48,22 +49,10 @@ pub fn update(tx: &mut Transaction<'_>, open: &OpenBlob, chunk_size: ChunkSize) 
 /// Fails with [`Refusal::TooManyUploads`] if the caller has storage nodes for too many unreported bytes.
 pub fn check_unreported(tx: &Transaction<'_>) -> Result<(), MetadataError> {
     let is_within =
-        tx.request.is_privileged || tx.get(UNREPORTED, tx.request.user.clone())? <= Some(UNREPORTED_BYTES_MAX);
+        tx.request.is_privileged || allotment::of_caller(tx, Resource::UnreportedBytes)? <= UNREPORTED_BYTES_MAX;
     if is_within { Ok(()) } else { Err(Refusal::TooManyUploads.into()) }
 }
 
 fn reservation(upload: &UploadRecord) -> Charges {
     Charges { reserved: Amount::file(upload.charge.reserved_bytes), ..Charges::default() }
-}
-
-fn count_unreported(
-    tx: &mut Transaction<'_>,
-    upload: &UploadRecord,
-    change: fn(u64, u64) -> u64,
-) -> Result<(), StateError> {
-    match change(UNREPORTED.get(&tx.state, upload.user.clone())?.unwrap_or(0), upload.charge.unreported_bytes) {
-        0 => tx.delete(UNREPORTED, upload.user.clone()),
-        bytes => tx.put(UNREPORTED, upload.user.clone(), &bytes),
-    }
-    Ok(())
 }

@@ -2,7 +2,9 @@
 //! all have done so, it leaves the list and loses its record.
 
 use crate::id::{BlobNumber, GroupIndex};
-use crate::limit::{FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX};
+use crate::limit::{
+    DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX,
+};
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, OpenBlob};
 use crate::meta::state::{BLOBS, FREED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -21,11 +23,28 @@ pub fn free(tx: &mut Transaction<'_>, freed: FreedBlob) -> Result<(), StateError
         tx.delete(BLOBS, number);
     } else {
         let record = BLOBS.referred(&tx.state, number)?;
-        tx.put(BLOBS, number, &BlobRecord { state: BlobState::Freed, ..record });
+        let state = BlobState::Freed { position: FREED.bounds(&tx.state)?.next };
+        tx.put(BLOBS, number, &BlobRecord { state, ..record });
         FREED.push(&mut tx.state, &freed)?;
         tx.counters.freed_bytes += freed.bytes;
     }
     Ok(())
+}
+
+/// Asks the leader to have the listed blobs deleted soon.
+pub fn hurry(tx: &mut Transaction<'_>) -> Result<(), StateError> {
+    tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
+    tx.counters.displaced_bytes = 0;
+    Ok(())
+}
+
+/// Counts freed bytes that no user has deleted, and calls [`hurry`] when they are many.
+pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateError> {
+    let (least, most) = DISPLACED_BYTES_PER_BACKUP.into_inner();
+    tx.counters.displaced_bytes += bytes;
+    let is_much =
+        tx.counters.displaced_bytes >= (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(least, most);
+    if is_much { hurry(tx) } else { Ok(()) }
 }
 
 /// Returns the next blobs in the list of freed blobs that storage nodes can delete: those with numbers from `from` to

@@ -35,7 +35,7 @@ pub fn check_reports(
             for chunk in &report.chunks {
                 let id = ChunkId { blob: record.id(number), index: chunk.index };
                 let placed = placement.select(chunk.holders.iter().copied()).ok_or(Refusal::BadReport)?;
-                if !nodes.have_confirmed(&placed, (id, report.epoch, chunk.checksum), &chunk.proofs) {
+                if !nodes.have_confirmed(&placed, (id, report.epoch, chunk.checksum, chunk.length), &chunk.proofs) {
                     return Err(Refusal::BadReport.into());
                 }
             }
@@ -76,12 +76,12 @@ pub fn confirmed_copies(
 ) -> Result<Vec<LateReport>, StateError> {
     let mut confirmed = Vec::new();
     for (report, proofs) in reports {
-        let LateReport { chunk, epoch, checksum, .. } = report;
+        let LateReport { chunk, epoch, checksum, length, .. } = report;
         let group = GROUPS.get(view, (chunk.blob.number, chunk.index.group()))?;
         let placement = group.iter().flat_map(GroupRecord::placements).find(|placement| placement.epoch == epoch);
         let placed = placement.and_then(|placement| placement.select(report.holders.iter().copied()));
         if let Some(placed) = placed
-            && nodes.have_confirmed(&placed, (chunk, epoch, checksum), &proofs)
+            && nodes.have_confirmed(&placed, (chunk, epoch, checksum, length), &proofs)
         {
             confirmed.push(report);
         }
@@ -107,7 +107,7 @@ pub fn confirmed_receipts(
             && copy.target != reporter
         {
             let key = nodes.key(copy.target);
-            if !key.is_some_and(|key| key.proves(receipt.chunk, receipt.epoch, read_back, &proof)) {
+            if key.and_then(|key| key.proved_length(receipt.chunk, receipt.epoch, read_back, &proof)).is_none() {
                 receipt.outcome = OrderOutcome::TargetFailed;
             }
         }
@@ -135,12 +135,13 @@ impl StorageNodes {
     fn have_confirmed(
         &self,
         placed: &[PlacedNode],
-        (chunk, epoch, checksum): (ChunkId, Epoch, Digest),
+        (chunk, epoch, checksum, length): (ChunkId, Epoch, Digest, u32),
         proofs: &[CopyProof],
     ) -> bool {
         let has_confirmed = |(placed, proof): (&PlacedNode, &CopyProof)| {
             let counts = self.get(placed.node).is_some_and(|node| node.generation == placed.generation);
-            !counts || self.key(placed.node).is_some_and(|key| key.proves(chunk, epoch, checksum, proof))
+            let proved = self.key(placed.node).and_then(|key| key.proved_length(chunk, epoch, checksum, proof));
+            !counts || proved == Some(length)
         };
         placed.len() == proofs.len() && placed.iter().zip(proofs).all(has_confirmed)
     }

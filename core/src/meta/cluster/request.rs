@@ -3,11 +3,17 @@
 //! A result is kept for [`REQUEST_KEPT_MS`] of cluster time. The oldest results are removed earlier if there are more
 //! than [`REQUESTS_KEPT_MAX`], or if they take more than [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have
 //! been removed is refused. A refusal is not kept, because it has changed nothing.
+//!
+//! A flood of large results would shorten that time until no request of any user is recent enough. So its author has to wait.
 
+use super::allotment;
 use crate::encoding;
 use crate::id::RequestId;
-use crate::limit::{REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX};
-use crate::meta::record::RequestRecord;
+use crate::limit::{
+    LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX,
+    REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
+};
+use crate::meta::record::{RequestRecord, Resource};
 use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::RequestKey;
@@ -27,7 +33,7 @@ const OVERHEAD_BYTES: u64 = 49;
 ///
 /// # Errors
 /// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
-/// [`Refusal::Malformed`] if another user has used its id.
+/// [`Refusal::Malformed`] if another user has used its id. [`Refusal::Overloaded`] if the caller has too many large results.
 pub fn once<T: Serialize + DeserializeOwned>(
     tx: &mut Transaction<'_>,
     key: RequestKey,
@@ -74,18 +80,36 @@ fn kept(
 }
 
 /// Keeps the result of a request, and removes the oldest results if there are too many.
-fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) -> Result<(), StateError> {
+fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) -> Result<(), MetadataError> {
     let (bytes, kept) = (kept_bytes(record), REQUEST_ORDER.bounds(&tx.state)?);
     if kept.next - kept.first >= REQUESTS_KEPT_MAX {
         forget_oldest(tx)?;
     }
-    while tx.counters.oldest_request.is_some() && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX {
+    while let Some(oldest) = tx.counters.oldest_request
+        && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX
+    {
+        if bytes > SMALL_RESULT_BYTES_MAX
+            && tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS
+            && !tx.request.is_privileged
+            && allotment::of_caller(tx, Resource::LargeResultBytes)? > LARGE_RESULT_BYTES_ALLOWED
+        {
+            return Err(Refusal::Overloaded.into());
+        }
         forget_oldest(tx)?;
     }
+    count_if_large(tx, record, 1)?;
     tx.put(REQUESTS, request, record);
     tx.counters.oldest_request.get_or_insert(record.at);
     tx.counters.request_bytes += bytes;
-    REQUEST_ORDER.push(&mut tx.state, &request)
+    Ok(REQUEST_ORDER.push(&mut tx.state, &request)?)
+}
+
+/// Counts a large result for its user when it is added (`sign` is 1) or removed (-1).
+fn count_if_large(tx: &mut Transaction<'_>, record: &RequestRecord, sign: i64) -> Result<(), StateError> {
+    match kept_bytes(record) {
+        ..=SMALL_RESULT_BYTES_MAX => Ok(()),
+        bytes => allotment::add(tx, &record.user, Resource::LargeResultBytes, sign * bytes.cast_signed()),
+    }
 }
 
 /// Removes some of the expired request results. This runs for every log entry.
@@ -104,6 +128,7 @@ fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     let kept = REQUEST_ORDER.bounds(&tx.state)?;
     let (request, record) = numbered(tx, kept.first)?;
     tx.delete(REQUESTS, request);
+    count_if_large(tx, &record, -1)?;
     REQUEST_ORDER.pop(&mut tx.state, kept.first)?;
     let next = (kept.first + 1 < kept.next).then(|| numbered(tx, kept.first + 1)).transpose()?;
     let counters = &mut tx.counters;

@@ -12,6 +12,7 @@ use crate::meta::inode::{description, inodes, mark, quota, reservation, trash, v
 use crate::meta::record::{
     Amount, EntryTarget, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
 };
+use crate::meta::session::claim;
 use crate::meta::state::{BLOBS, INODES, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{entries, path, removal, replication};
@@ -26,6 +27,7 @@ use crate::refusal::Refusal;
 /// Executes a commit. If it is refused, its upload can be used for another one.
 pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
+    tx.usage.has_upload = commit.upload.is_some();
     let blob = match &commit.upload {
         None => None,
         Some(CheckedUpload::Small(small)) => Some((small.blob.number, small_file::store(tx, small)?)),
@@ -111,6 +113,7 @@ fn edit(
     let (InodeBody::File(current, redundancy), FileType::Regular) = (&old.body, old.attributes.file_type) else {
         return Err(Refusal::NotRegularFile.into());
     };
+    claim::check_not_lost(tx, id)?;
     let (commit, owner) = (content.commit, (id, *redundancy));
     let NewVersion { version, crowded } = match commit.mode {
         CommitMode::Replace => content.replace(tx, owner, content.base(tx)?.as_ref())?,

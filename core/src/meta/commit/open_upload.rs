@@ -12,6 +12,7 @@ use crate::model::Right;
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, whole_milliseconds};
 use crate::wire::metadata::{ListUploads, OpenUpload, UploadList};
+use std::cmp::Reverse;
 
 /// Returns one page of the open uploads whose file names start with the requested prefix, and that `requester` may see.
 pub fn list_uploads(
@@ -24,28 +25,22 @@ pub fn list_uploads(
         return Ok(page);
     }
     let now = query::time(view)?;
-    let after = request.after.as_ref().map(|(name, blob)| (name.as_bytes(), *blob));
-    let after = after.filter(|(name, _)| *name >= &request.prefix[..]);
-    let start: NameBytes = after.map_or(&request.prefix[..], |(name, _)| name).into();
+    let after = request.after.as_ref().map(|(name, blob)| (NameBytes::from(name), Reverse(*blob)));
     let mut room = PageBudget::new(request.limit);
-    let mut names = OPEN_UPLOADS.range(start..).scan();
-    while let Some((name, blobs)) = names.next(view)? {
-        if !name.starts_with(&request.prefix) {
+    let first = (request.prefix.clone(), Reverse(BlobNumber(u64::MAX)));
+    let mut uploads = OPEN_UPLOADS.range(first..).after_key(after).scan();
+    while let Some(((name, Reverse(blob)), ())) = uploads.next(view)?
+        && name.starts_with(&request.prefix)
+    {
+        let records = upload::read(view, blob)?;
+        if !requester.below(view, &records.upload.marked)?.has(Right::List) {
+            continue;
+        }
+        page.more = !room.take(name.len());
+        if page.more {
             break;
         }
-        // The newest uploads of a name come first, so earlier pages have those with higher ids.
-        let is_next = |blob: &BlobNumber| after.is_none_or(|(last, seen)| *last != *name || *blob < seen);
-        for blob in blobs.into_iter().filter(is_next) {
-            let records = upload::read(view, blob)?;
-            if !requester.below(view, &records.upload.marked)?.has(Right::List) {
-                continue;
-            }
-            if !room.take(name.len()) {
-                page.more = true;
-                return Ok(page);
-            }
-            page.uploads.push(open_upload(records, now));
-        }
+        page.uploads.push(open_upload(records, now));
     }
     Ok(page)
 }

@@ -107,9 +107,7 @@ fn search(view: &dyn StateReader, user: &str, request: &TakeOverUpload) -> Resul
     }
     let replication = upload::copies(view, &request.target, request.replication)?;
     let mut newest = None;
-    for blob in
-        upload::of_name(view, &upload::whole_name(view, &request.target)?)?.into_iter().take(RESUME_CANDIDATES_MAX)
-    {
+    for blob in upload::of_name(view, &upload::whole_name(view, &request.target)?, RESUME_CANDIDATES_MAX)? {
         let found = upload::read(view, blob)?;
         // Another client may still be appending or editing.
         if found.upload.source_time.is_none() || found.upload.user != user {

@@ -146,7 +146,8 @@ pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUploa
     let id = ChunkId { blob: placement.blob, index: CHUNK };
     let proofs = std::mem::take(&mut chunk.proofs);
     let is_proved = |(holder, proof): (&NodeId, &CopyProof)| {
-        nodes.key(*holder).is_some_and(|key| key.proves(id, placement.epoch, chunk.checksum, proof))
+        nodes.key(*holder).and_then(|key| key.proved_length(id, placement.epoch, chunk.checksum, proof))
+            == Some(chunk.length)
     };
     // The quorum of the cluster can change. The signed one gives each try of the request the same result.
     let has_quorum = placement.has_quorum(|node| chunk.holders.contains(&node));

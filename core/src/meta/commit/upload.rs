@@ -1,8 +1,8 @@
-//! Opens and ends uploads. Each name has a list of its open uploads, newest first.
+//! Opens and ends uploads. An index has the open uploads of each name, newest first.
 
 use super::admission::ChargedTarget;
 use crate::id::{BlobNumber, Epoch, GroupIndex, InodeId, NodeId, UploadNonce};
-use crate::limit::OPEN_UPLOADS_PER_NAME_MAX;
+use crate::limit::CHUNKS_PER_GROUP;
 use crate::meta::blob::allocation::{Allocation, PlacementNeed};
 use crate::meta::blob::{allocation, charge, freed};
 use crate::meta::cluster::query;
@@ -21,6 +21,7 @@ use crate::time::FileTime;
 use crate::unit::ChunkSize;
 use crate::wire::metadata::CreateBlob;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 
 /// Opens an upload of a new blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,10 +93,7 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     if let Some(nodes) = placed {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
-    let mut blobs = of_name(&tx.state, &name)?;
-    blobs.insert(0, blob);
-    blobs.truncate(OPEN_UPLOADS_PER_NAME_MAX);
-    tx.put(OPEN_UPLOADS, NameBytes::from(&name), &blobs);
+    tx.put(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)), &());
     let (user, charge) = (tx.request.user.clone(), UploadCharge { credit: charged.credit, ..UploadCharge::default() });
     let record = UploadRecord { blob, user, name, size_hint, source_time, marked: charged.marked, charge };
     charge::put(tx, record, &open, chunk_size)?;
@@ -183,6 +181,9 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
     }
     close(tx, open.nonce)?;
     freed::free(tx, freed::uploaded_so_far(request.blob, &record, open))?;
+    // Its quota has the room back at once, so its chunks must not wait for the next regular backup. Not all are reported.
+    let placed = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
+    freed::count_waste(tx, placed)?;
     Ok(true)
 }
 
@@ -190,19 +191,15 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
 pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateError> {
     let UploadRecord { blob, name, .. } = charge::take(tx, nonce)?;
     tx.counters.open_uploads = tx.counters.open_uploads.saturating_sub(1);
-    let mut blobs = of_name(&tx.state, &name)?;
-    blobs.retain(|listed| *listed != blob);
-    if blobs.is_empty() {
-        tx.delete(OPEN_UPLOADS, NameBytes::from(&name));
-    } else {
-        tx.put(OPEN_UPLOADS, NameBytes::from(&name), &blobs);
-    }
+    tx.delete(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)));
     Ok(())
 }
 
-/// Returns the blobs of the open uploads of a name, newest first.
-pub fn of_name(view: &dyn StateReader, name: &FileName) -> Result<Vec<BlobNumber>, StateError> {
-    Ok(OPEN_UPLOADS.get(view, name.into())?.unwrap_or_default())
+/// Returns the blobs of the newest `limit` open uploads of a name, newest first.
+pub fn of_name(view: &dyn StateReader, name: &FileName, limit: usize) -> Result<Vec<BlobNumber>, StateError> {
+    let key = |number| (NameBytes::from(name), Reverse(BlobNumber(number)));
+    let keys = OPEN_UPLOADS.range(key(u64::MAX)..=key(0)).keys(view, limit)?;
+    Ok(keys.into_iter().map(|(_, Reverse(blob))| blob).collect())
 }
 
 /// The records of an open upload.

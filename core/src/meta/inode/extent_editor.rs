@@ -2,7 +2,7 @@
 //!
 //! The cost depends only on the extents that the commit adds and overwrites.
 
-use super::{extent, trash};
+use super::{extent, inodes, mark, trash};
 use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::{COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
 use crate::meta::blob::uses;
@@ -127,10 +127,14 @@ impl ExtentEditor {
     /// Writes the remaining rows. Blobs that are new to the version get at least the redundancy `wanted`.
     pub fn finish(mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<EditedLayout, MetadataError> {
         let crowded = self.write_counts(tx)?;
-        self.write_shares(tx, wanted)?;
+        let unused_bytes = self.write_shares(tx, wanted)?;
         if let Some(before) = self.before {
             let id = ChangeId { inode: self.version.inode, before, commit: Reverse(self.commit) };
-            let item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
+            let mut item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
+            if unused_bytes > 0 {
+                item.marked = mark::of_inode(&tx.state, id.inode, &inodes::referred(&tx.state, id.inode)?)?;
+                item.stored_bytes = unused_bytes;
+            }
             let trash = trash::add(tx, Retention::Brief, &item);
             let ranges = self.displaced_in.into_iter().collect();
             tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash });
@@ -167,8 +171,9 @@ impl ExtentEditor {
         Ok(crowded)
     }
 
-    fn write_shares(&mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<(), MetadataError> {
-        let mut new = BTreeSet::new();
+    /// Returns the size of the blobs that only readers of earlier revisions need from now on, in bytes.
+    fn write_shares(&mut self, tx: &mut Transaction<'_>, wanted: Redundancy) -> Result<u64, MetadataError> {
+        let (mut new, mut unused_bytes) = (BTreeSet::new(), 0_u64);
         for (&blob, change) in &self.shares {
             let key = (self.version.created, blob);
             let known = tx.get(SHARES, key)?;
@@ -178,13 +183,15 @@ impl ExtentEditor {
             // Copies of a huge range can displace the same bytes again and again.
             let displaced = before.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
             tx.put(SHARES, key, &BlobShare { current, displaced });
-            if (before.current == 0) != (current == 0) {
+            if before.current == 0 || current == 0 {
                 let length = BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
-                let change = if current == 0 { u64::wrapping_sub } else { u64::wrapping_add };
-                self.totals.stored_bytes = change(self.totals.stored_bytes, length);
+                let counted = |share| if share == 0 { 0 } else { length };
+                let others = self.totals.stored_bytes.wrapping_sub(counted(before.current));
+                self.totals.stored_bytes = others.wrapping_add(counted(current));
+                unused_bytes = unused_bytes.saturating_add(length - counted(current));
             }
         }
-        uses::add(tx, new, self.version, wanted)
+        uses::add(tx, new, self.version, wanted).map(|()| unused_bytes)
     }
 }
 

@@ -1,10 +1,10 @@
-//! Stores the grants of directories, and their index by user and group.
+//! Stores the grants of directories, and their indexes by user and group.
 
 use super::mark;
 use crate::id::InodeId;
 use crate::limit::DIRECTORY_GRANTS_MAX;
-use crate::meta::record::DirectoryGrants;
-use crate::meta::state::{GRANTED_TO, GRANTS, Transaction};
+use crate::meta::record::{DirectoryGrants, IndexedGrant};
+use crate::meta::state::{GRANTED_BY, GRANTED_TO, GRANTS, Transaction};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::model::{Principal, Rights};
 use crate::refusal::Refusal;
@@ -15,9 +15,16 @@ pub fn on(view: &dyn StateReader, directory: InodeId) -> Result<DirectoryGrants,
 }
 
 /// Starts to read the grants of a user or group, by directory. Some directories may be in the trash.
-pub fn of(principal: &Principal, after: Option<InodeId>) -> RowScan<(Principal, InodeId), Rights> {
+pub fn of(principal: &Principal, after: Option<InodeId>) -> RowScan<(Principal, InodeId), IndexedGrant> {
     let key = |directory| (principal.clone(), directory);
     GRANTED_TO.range(key(InodeId(0))..=key(InodeId(u64::MAX))).after_key(after.map(key)).scan()
+}
+
+/// Like [`of`], by author. The grants of administrators come first.
+pub fn by_author(principal: &Principal, after: Option<String>) -> RowScan<(Principal, String, InodeId), Rights> {
+    let last_of = |author| (principal.clone(), author, InodeId(u64::MAX));
+    let first = (principal.clone(), String::new(), InodeId(0));
+    GRANTED_BY.range(first..=last_of(char::MAX.to_string())).after_key(after.map(last_of)).scan()
 }
 
 /// Replaces a grant on a directory in the tree. The directory is marked while it has any.
@@ -29,12 +36,14 @@ pub fn set(
 ) -> Result<(), MetadataError> {
     let mut grants = on(&tx.state, directory)?;
     let had_grants = !grants.0.is_empty();
-    if rights.is_empty() {
-        grants.0.remove(principal);
-        tx.delete(GRANTED_TO, (principal.clone(), directory));
-    } else {
+    if grants.0.remove(principal).is_some() {
+        remove_from_indexes(tx, directory, principal.clone())?;
+    }
+    if !rights.is_empty() {
         grants.0.insert(principal.clone(), rights);
-        tx.put(GRANTED_TO, (principal.clone(), directory), &rights);
+        let author = if tx.request.is_privileged { String::new() } else { tx.request.user.clone() };
+        tx.put(GRANTED_BY, (principal.clone(), author.clone(), directory), &rights);
+        tx.put(GRANTED_TO, (principal.clone(), directory), &IndexedGrant { rights, author });
     }
     match grants.0.len() {
         0 => tx.delete(GRANTS, directory),
@@ -49,7 +58,14 @@ pub fn set(
 
 /// Deletes the grants of a directory that is deleted for good.
 pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    on(&tx.state, directory)?.0.into_keys().for_each(|principal| tx.delete(GRANTED_TO, (principal, directory)));
+    on(&tx.state, directory)?.0.into_keys().try_for_each(|principal| remove_from_indexes(tx, directory, principal))?;
     tx.delete(GRANTS, directory);
+    Ok(())
+}
+
+fn remove_from_indexes(tx: &mut Transaction<'_>, directory: InodeId, principal: Principal) -> Result<(), StateError> {
+    let author = GRANTED_TO.referred(&tx.state, (principal.clone(), directory))?.author;
+    tx.delete(GRANTED_BY, (principal.clone(), author, directory));
+    tx.delete(GRANTED_TO, (principal, directory));
     Ok(())
 }

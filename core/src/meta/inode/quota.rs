@@ -6,18 +6,22 @@
 use super::usage::{self, QuotaUsage};
 use super::{description, inodes};
 use crate::id::InodeId;
-use crate::meta::record::{Amount, MarkedDirectories, UploadCharge, saturated};
+use crate::limit::DISPLACED_BYTES_ALLOWED;
+use crate::meta::record::{Amount, Charges, MarkedDirectories, UploadCharge, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 
-/// Uploads wait while a directory has more than this many times its quota of bytes in the trash.
+/// Uploads wait while a directory has more than this many times its quota of bytes in the trash, and in held files.
 const TRASH_QUOTAS_MAX: i128 = 2;
 
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    // An upload may have been admitted elsewhere, or long ago.
+    let discards = tx.usage.charges.iter().filter(|(_, added)| tx.usage.has_upload && added.trash_bytes() > 0);
+    check_trash(&tx.state, &MarkedDirectories(discards.map(|(directory, _)| *directory).collect()))?;
     let changed = usage::write(tx)?;
     for (directory, change) in changed.into_iter().filter(|_| tx.usage.allowance != QuotaAllowance::Unlimited) {
         let (quota, after) = (QUOTAS.referred(&tx.state, directory)?, QuotaUsage::read(&tx.state, directory)?);
@@ -70,11 +74,10 @@ pub fn check_reservation(
 /// Fails with [`Refusal::TrashFull`] if uploads to these directories have to wait.
 pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<(), MetadataError> {
     for (directory, quota) in of_marked(view, marked)? {
-        let charges = usage::charges(view, directory)?;
-        if quota
-            .bytes
-            .is_some_and(|limit| (charges.trash + charges.purged).bytes > TRASH_QUOTAS_MAX * i128::from(limit))
-        {
+        let Some(limit) = quota.bytes.map(|limit| TRASH_QUOTAS_MAX * i128::from(limit)) else { continue };
+        // Held files count against the quota too. But replacing a file needs no room, and the old one can be held in turn.
+        let Charges { held, trash, purged, displaced, .. } = usage::charges(view, directory)?;
+        if (held + trash + purged).bytes > limit || displaced.bytes > limit.max(DISPLACED_BYTES_ALLOWED.into()) {
             return Err(Refusal::TrashFull.into());
         }
     }

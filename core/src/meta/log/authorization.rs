@@ -25,6 +25,7 @@ impl Command {
             | Command::RecordEvents(_)
             | Command::CheckedRevokeKey(_)
             | Command::RecordRevocations(_)
+            | Command::TakeClaims(_)
             | Command::AddUser(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),

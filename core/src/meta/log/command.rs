@@ -9,7 +9,8 @@
 
 use crate::id::{Incarnation, InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
-use crate::meta::access::{grant, user};
+use crate::meta::access::lost_claim::TakeClaims;
+use crate::meta::access::{grant, lost_claim, user};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
@@ -158,6 +159,7 @@ commands! {
     once       RemoveUser      => (),              user::remove;
     once       SetMembership   => Vec<String>,     user::set_membership;
     once       ChangeGrant     => ChangedGrant,    grant::change;
+    repeatable TakeClaims      => (),              lost_claim::take;
 }
 
 /// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
@@ -185,6 +187,7 @@ impl Command {
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
+            Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
             _ => 1,
         };
@@ -222,6 +225,7 @@ impl fmt::Display for Command {
                 }
                 None => write!(f, "release inode {inode} for session {session} ({number})"),
             },
+            Command::TakeClaims(TakeClaims { claims }) => write!(f, "take up to {} claims away", claims.len()),
             Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
             Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
             Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),

@@ -91,7 +91,7 @@ impl Entry {
         };
         let outcome = match self.request {
             Some(key) => {
-                (tx.request.time, tx.request.operation) = (key.time, key.operation);
+                (tx.request.time, tx.request.operation, tx.request.session) = (key.time, key.operation, key.session);
                 request::once(tx, key, |tx| {
                     key.session.map(|session| lifetime::of_user(&tx.state, session, self.caller.name())).transpose()?;
                     run(tx)

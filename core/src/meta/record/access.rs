@@ -27,3 +27,38 @@ impl Key for Principal {
         Some(if is_group { Principal::Group(name) } else { Principal::User(name) })
     }
 }
+
+/// A grant in the index by user or group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexedGrant {
+    /// The rights that it gives.
+    pub rights: Rights,
+    /// The user who has changed it last; empty for an administrator.
+    pub author: String,
+}
+
+/// Something that all users share, and that no quota counts. The cluster limits how much of it one user has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    /// Sessions.
+    Sessions,
+    /// Locked ranges and held files.
+    Locks,
+    /// Reservations of inode ids.
+    InodeReservations,
+    /// The bytes that open uploads have storage nodes for, and have not reported.
+    UnreportedBytes,
+    /// The bytes of the large results that are kept for retries.
+    LargeResultBytes,
+}
+
+impl Key for Resource {
+    fn write(&self, key: &mut Vec<u8>) {
+        (*self as u64).write(key);
+    }
+
+    fn read(key: &mut &[u8]) -> Option<Resource> {
+        use Resource::{InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes};
+        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes].get(u32::read(key)? as usize).copied()
+    }
+}

@@ -39,7 +39,10 @@ pub enum BlobState {
     /// state was saved.
     Abandoned,
     /// Nothing uses it. It is in the list of freed blobs.
-    Freed,
+    Freed {
+        /// Its number in that list.
+        position: u64,
+    },
 }
 
 /// A blob that is not committed yet. It counts its reported chunks, so that a commit need not read them.
@@ -146,13 +149,13 @@ impl BlobRecord {
         match &self.state {
             BlobState::Open(open) => open.chunk_length(index, self.chunk_size),
             BlobState::Stored { length, .. } => self.chunk_size.chunk_length(*length, u64::from(index.0)),
-            BlobState::Abandoned | BlobState::Freed => self.chunk_size.bytes(),
+            BlobState::Abandoned | BlobState::Freed { .. } => self.chunk_size.bytes(),
         }
     }
 }
 
 impl Record for BlobRecord {
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
 
     fn is_sound(&self) -> bool {
         match &self.state {

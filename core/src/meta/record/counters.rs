@@ -23,8 +23,6 @@ pub struct Counters {
     pub next_session: SessionId,
     /// Number of sessions.
     pub sessions: u64,
-    /// Number of reservations of inode ids.
-    pub inode_reservations: u64,
     /// Number of files with a name. One with several names counts once.
     pub files: u64,
     /// Total size of these files in bytes, without replication.
@@ -57,7 +55,7 @@ pub struct Counters {
     /// Freed blobs before this number should be deleted soon, because a user has purged some of them, or because they have
     /// much displaced data. The leader asks for the backup that this needs.
     pub urgent_before: u64,
-    /// Total size of the displaced blobs that were freed since `urgent_before` was set, in bytes, without replication.
+    /// Total size of the displaced blobs and aborted uploads that were freed since `urgent_before` was set, in bytes, without replication.
     pub displaced_bytes: u64,
     /// The groups of freed blobs before this number are deleted, so that storage nodes can delete the chunks.
     pub next_deletable: u64,
@@ -105,7 +103,6 @@ impl Default for Counters {
             next_commit: CommitNumber(1),
             next_session: SessionId(1),
             sessions: 0,
-            inode_reservations: 0,
             files: 0,
             file_bytes: 0,
             chunks: 0,

@@ -90,10 +90,8 @@ pub enum EntryTarget {
 }
 
 /// Inode ids that a client can give to new files: [`RESERVED_INODES`], from the key of this record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InodeReservation {
-    /// The name of the client.
-    pub user: String,
     /// One bit for each id, which is set when it is used.
     pub used: [u64; RESERVED_INODES as usize / 64],
 }

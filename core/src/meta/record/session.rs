@@ -12,12 +12,16 @@ use std::collections::BTreeMap;
 pub struct SessionRecord {
     /// The name of its client.
     pub user: String,
+    /// True if that client is an administrator.
+    pub is_privileged: bool,
     /// How the client has described it.
     pub label: String,
     /// When it was opened, by the clock of the client.
     pub opened: FileTime,
-    /// Number of files that it claims.
+    /// Number of files that it claims, with those whose claims it has lost.
     pub files: u32,
+    /// Number of its locks. Each of these files counts at least as one.
+    pub locks: u64,
     /// The number of the last request in each slot.
     pub slots: [u64; SESSION_SLOTS],
 }

@@ -47,6 +47,8 @@ pub struct Charges {
     pub trash: Amount,
     /// The items of the trash that are purged, and not freed yet.
     pub purged: Amount,
+    /// The changes in place that keep blobs for readers, which their files no longer use.
+    pub displaced: Amount,
 }
 
 /// The charges of a marked directory. It is stored only if there are any, and can outlast the directory.
@@ -106,7 +108,7 @@ macro_rules! arithmetic {
 arithmetic! {
     TreeUsage { files, directories, marked, linked, bytes, stored_bytes }
     Amount { bytes, files }
-    Charges { reserved, held, trash, purged }
+    Charges { reserved, held, trash, purged, displaced }
 }
 
 impl TreeUsage {
@@ -117,6 +119,13 @@ impl TreeUsage {
     /// Returns the part that quotas limit.
     pub fn amount(&self) -> Amount {
         Amount { bytes: self.stored_bytes, files: self.files + self.directories }
+    }
+}
+
+impl Charges {
+    /// Returns the bytes of all items of the trash.
+    pub fn trash_bytes(&self) -> i128 {
+        (self.trash + self.purged + self.displaced).bytes
     }
 }
 

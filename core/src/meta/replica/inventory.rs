@@ -7,6 +7,9 @@
 //! - An intact copy that does not count can be counted again.
 //! - A recorded copy that is not on the disk must be replaced.
 //!
+//! A client can leave chunks over at will, and no quota counts them. So storage nodes also ask about their recent writes
+//! ([`check_writes`]).
+//!
 //! Chunks with ids that this history of the metadata never gave out are kept. They belong to another history, which an
 //! operator may still want to recover, until the operator gives them up.
 
@@ -21,14 +24,16 @@ use crate::meta::state::{BLOBS, CLUSTER, GROUPS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::InventoryRecord;
 use crate::repair::GroupId;
-use crate::wire::membership::{CheckInventory, CheckedInventory};
+use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, CheckedWrites};
 use std::collections::BTreeSet;
 
 /// What a storage node should do with a chunk on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// A file uses the chunk, or may still do so.
+    /// A file uses the chunk.
     Keep,
+    /// The end of its upload decides, or the list of freed blobs deletes it.
+    Pending,
     /// Read the chunk back and report it, so that it counts.
     ReadBack,
     /// There are enough other copies.
@@ -53,15 +58,13 @@ pub fn check_inventory(
     alive: &BTreeSet<NodeId>,
     request: &CheckInventory,
 ) -> Result<CheckedInventory, StateError> {
-    let cluster = CLUSTER.get(view, ())?;
-    let (counters, generations) = (query::counters(view)?, StoreGenerations::default());
-    let mut search = Search { view, owner, alive, cluster, counters, generations, blob: None, group: None };
+    let mut search = Search::new(view, owner, alive, 0)?;
     let drops = query::node(view, owner)?.map_or(0, |node| node.drops);
     let (missing, is_partial) = (search.missing(request)?, alive.is_empty());
     let mut checked = CheckedInventory { missing, drops, is_partial, ..CheckedInventory::default() };
     for (place, record) in (0..).zip(&request.records) {
         match search.judge(record)? {
-            Verdict::Keep => {}
+            Verdict::Keep | Verdict::Pending => {}
             Verdict::Undecided => checked.is_partial = true,
             Verdict::ReadBack => checked.unverified.push(place),
             Verdict::Surplus => checked.surplus.push(place),
@@ -72,11 +75,30 @@ pub fn check_inventory(
     Ok(checked)
 }
 
+/// Finds those of the recent writes of a storage node that no file can use. `view` must have all committed log entries.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn check_writes(view: &dyn StateReader, owner: NodeId, request: &CheckWrites) -> Result<CheckedWrites, StateError> {
+    let (alive, mut checked) = (BTreeSet::new(), CheckedWrites::default());
+    let mut search = Search::new(view, owner, &alive, request.deleted_before)?;
+    for (place, record) in (0..).zip(&request.records) {
+        match search.judge(record)? {
+            Verdict::Garbage => checked.left_over.push(place),
+            Verdict::Pending | Verdict::Undecided => checked.undecided.push(place),
+            Verdict::Keep | Verdict::ReadBack | Verdict::Surplus | Verdict::Unknown => {}
+        }
+    }
+    Ok(checked)
+}
+
 /// Looks up chunks one after the other. Consecutive chunks of a blob need one lookup.
 struct Search<'v> {
     view: &'v dyn StateReader,
     owner: NodeId,
     alive: &'v BTreeSet<NodeId>,
+    /// See [`CheckWrites::deleted_before`].
+    deleted_before: u64,
     cluster: Option<ClusterRecord>,
     counters: Counters,
     generations: StoreGenerations,
@@ -84,7 +106,17 @@ struct Search<'v> {
     group: Option<((BlobNumber, GroupIndex), Option<GroupRecord>)>,
 }
 
-impl Search<'_> {
+impl<'v> Search<'v> {
+    fn new(
+        view: &'v dyn StateReader,
+        owner: NodeId,
+        alive: &'v BTreeSet<NodeId>,
+        deleted_before: u64,
+    ) -> Result<Search<'v>, StateError> {
+        let (cluster, counters, generations) = (CLUSTER.get(view, ())?, query::counters(view)?, Default::default());
+        Ok(Search { view, owner, alive, deleted_before, cluster, counters, generations, blob: None, group: None })
+    }
+
     fn judge(&mut self, stored: &InventoryRecord) -> Result<Verdict, StateError> {
         let (blob, index, epoch) = (stored.chunk.blob, stored.chunk.index, stored.epoch);
         if blob.number >= self.counters.next_blob {
@@ -97,7 +129,8 @@ impl Search<'_> {
             let is_skipped = |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&blob.number));
             return Ok(match () {
                 () if self.cluster.as_ref().is_none_or(is_skipped) => Verdict::Unknown,
-                () if self.counters.is_reserved(blob.number) => Verdict::Undecided,
+                // A small file has only one chunk.
+                () if self.counters.is_reserved(blob.number) && index.0 == 0 => Verdict::Undecided,
                 () => Verdict::Garbage,
             });
         };
@@ -109,8 +142,8 @@ impl Search<'_> {
             BlobState::Open(_) => true,
             // Abandoned uploads may have been committed after the backup.
             BlobState::Abandoned => return Ok(Verdict::Unknown),
-            // Freed blobs are deleted through its list.
-            BlobState::Freed => return Ok(Verdict::Keep),
+            BlobState::Freed { position } if position < self.deleted_before => return Ok(Verdict::Garbage),
+            BlobState::Freed { .. } => return Ok(Verdict::Pending),
             _ => false,
         };
         let place = (blob.number, index.group());
@@ -118,17 +151,17 @@ impl Search<'_> {
             self.group = Some((place, GROUPS.get(self.view, place)?));
         }
         let Some((_, Some(group))) = &self.group else {
-            return Ok(if is_open { Verdict::Keep } else { Verdict::Garbage });
+            return Ok(if is_open { Verdict::Pending } else { Verdict::Garbage });
         };
         let slot = index.slot();
         let written = group.placement_of(slot).map(|placement| placement.epoch);
         if written != Some(epoch) {
             // Only chunks of the current epoch can still be recorded.
             let can_come = is_open && epoch >= group.current().epoch;
-            return Ok(if can_come { Verdict::Keep } else { Verdict::Garbage });
+            return Ok(if can_come { Verdict::Pending } else { Verdict::Garbage });
         }
         if record.length().is_none() {
-            return Ok(Verdict::Keep);
+            return Ok(Verdict::Pending);
         }
         let own = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
         let own = own.map(|holder| self.generations.verified(self.view, holder)).transpose()?.flatten();

@@ -1,11 +1,15 @@
 //! Grants locks, and finds what is locked.
+//!
+//! A claim is *lost* when its user no longer has the rights for it. Others can then lock the file, and it can be freed. The client
+//! does not know that, so its session can neither lock nor change the file until it has released it.
 
 use super::lifetime;
-use crate::id::InodeId;
-use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX};
+use crate::id::{InodeId, SessionId};
+use crate::limit::{CHECKED_INODES_MAX, CLAIMED_FILES_MAX, FILE_LOCKS_MAX, USER_LOCKS_MAX};
+use crate::meta::cluster::allotment;
 use crate::meta::inode::{description, hold, inodes};
-use crate::meta::record::FileClaims;
-use crate::meta::state::{CLAIMED_BY, CLAIMS, SESSIONS, Transaction};
+use crate::meta::record::{FileClaims, Resource, SessionRecord};
+use crate::meta::state::{CLAIMED_BY, CLAIMS, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{Lock, SetClaim};
 use crate::name::FileName;
@@ -28,18 +32,26 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
     let mut is_granted = claims.0.get(&session) == locks.as_ref();
     if number > record.slots[SetClaim::slot(inode)] {
         record.slots[SetClaim::slot(inode)] = number;
-        let was_claimed = claims.0.remove(&session).is_some();
+        let held = claims.0.remove(&session);
+        let is_lost = held.is_none() && LOST_CLAIMS.contains(&tx.state, (session, inode))?;
+        if is_lost && locks.as_ref().is_some_and(|locks| !locks.is_empty()) {
+            return Err(Refusal::LockLost.into());
+        }
+        let (before, after) = (held.as_deref().map_or(is_lost.into(), count), locks.as_deref().map_or(0, count));
+        if after > before {
+            check_room(tx, &claims, after)?;
+        }
         is_granted = locks.as_ref().map_or(Ok(true), |locks| can_add(&claims, locks))?;
         if is_granted {
-            record.files = record.files + u32::from(locks.is_some()) - u32::from(was_claimed);
+            recount(tx, &mut record, before, after)?;
+            is_lost.then(|| tx.delete(LOST_CLAIMS, (session, inode)));
             match locks {
-                _ if record.files > CLAIMED_FILES_MAX => return Err(Refusal::TooManyLocks.into()),
                 Some(locks) => {
                     claims.0.insert(session, locks.clone());
                     tx.put(CLAIMS, inode, &claims);
                     tx.put(CLAIMED_BY, (session, inode), &());
                 }
-                None if was_claimed => hold::release(tx, session, inode)?,
+                None if held.is_some() => hold::release(tx, session, inode)?,
                 None => {}
             }
         }
@@ -55,12 +67,68 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome,
     }
 }
 
+/// Returns what a claim counts against the limits. Holding a file counts as one lock.
+fn count(locks: &[Lock]) -> usize {
+    locks.len().max(1)
+}
+
+/// Fails unless the caller can have a claim of `wanted` locks on a file beside those of other sessions.
+fn check_room(tx: &Transaction<'_>, others: &FileClaims, wanted: usize) -> Result<(), MetadataError> {
+    let all = wanted + others.0.values().map(|locks| count(locks)).sum::<usize>();
+    // One user must not take the locks of all others.
+    let mut kept_free = 0;
+    if !tx.request.is_privileged && 2 * all > FILE_LOCKS_MAX {
+        kept_free = wanted;
+        for (session, locks) in &others.0 {
+            kept_free += if SESSIONS.referred(&tx.state, *session)?.user == tx.request.user { count(locks) } else { 0 };
+        }
+    }
+    if all + kept_free <= FILE_LOCKS_MAX { Ok(()) } else { Err(Refusal::TooManyLocks.into()) }
+}
+
+/// Counts a claim of `after` locks instead of one of `before`, for a session and its user. Zero stands for no claim.
+fn recount(
+    tx: &mut Transaction<'_>,
+    record: &mut SessionRecord,
+    before: usize,
+    after: usize,
+) -> Result<(), MetadataError> {
+    let difference = after as i64 - before as i64;
+    record.files = record.files + u32::from(after > 0) - u32::from(before > 0);
+    record.locks = record.locks.saturating_add_signed(difference);
+    allotment::add(tx, &record.user, Resource::Locks, difference)?;
+    let is_limited = after > before && !record.is_privileged;
+    if record.files > CLAIMED_FILES_MAX || is_limited && allotment::of_caller(tx, Resource::Locks)? > USER_LOCKS_MAX {
+        return Err(Refusal::TooManyLocks.into());
+    }
+    Ok(())
+}
+
+/// Takes a claim with these locks from its session.
+pub fn take_away(
+    tx: &mut Transaction<'_>,
+    session: SessionId,
+    inode: InodeId,
+    locks: &[Lock],
+) -> Result<(), MetadataError> {
+    let mut record = SESSIONS.referred(&tx.state, session)?;
+    recount(tx, &mut record, count(locks), count(&[]))?;
+    tx.put(SESSIONS, session, &record);
+    tx.put(LOST_CLAIMS, (session, inode), &());
+    Ok(hold::release(tx, session, inode)?)
+}
+
+/// Fails with [`Refusal::LockLost`] if a change of a file depends on a session that has lost its claim there.
+pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), MetadataError> {
+    match tx.request.session {
+        Some(session) if LOST_CLAIMS.contains(&tx.state, (session, inode))? => Err(Refusal::LockLost.into()),
+        _ => Ok(()),
+    }
+}
+
 /// Returns false if one of the locks conflicts with the claims of other sessions.
 fn can_add(others: &FileClaims, locks: &[Lock]) -> Result<bool, Refusal> {
-    let counts = others.0.values().map(Vec::len).chain([locks.len()]);
-    if counts.map(|count| count.max(1)).sum::<usize>() > FILE_LOCKS_MAX {
-        Err(Refusal::TooManyLocks)
-    } else if locks.iter().any(|lock| lock.range.is_empty() || lock.range.end > Lock::WHOLE_FILE.end) {
+    if locks.iter().any(|lock| lock.range.is_empty() || lock.range.end > Lock::WHOLE_FILE.end) {
         Err(Refusal::Malformed)
     } else {
         Ok(locks.iter().all(|lock| others.conflict(None, lock).is_none()))

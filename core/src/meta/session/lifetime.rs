@@ -2,10 +2,10 @@
 
 use crate::id::{InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX};
-use crate::meta::cluster::query;
+use crate::meta::cluster::{allotment, query};
 use crate::meta::inode::hold;
-use crate::meta::record::SessionRecord;
-use crate::meta::state::{CLAIMED_BY, SESSION_COUNTS, SESSIONS, Transaction};
+use crate::meta::record::{Resource, SessionRecord};
+use crate::meta::state::{CLAIMED_BY, LOST_CLAIMS, SESSIONS, Transaction};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{EndSession, OpenSession};
 use crate::refusal::Refusal;
@@ -13,7 +13,7 @@ use crate::wire::metadata::{ListSessions, SessionInfo};
 use std::time::Duration;
 
 pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId, MetadataError> {
-    let own = tx.get(SESSION_COUNTS, tx.request.user.clone())?.unwrap_or(0);
+    let own = allotment::of_caller(tx, Resource::Sessions)?;
     // One user must not take the sessions of all others.
     let kept_free = if tx.request.is_privileged { 0 } else { own };
     if request.label.len() > SESSION_LABEL_BYTES_MAX {
@@ -24,8 +24,9 @@ pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId
     let (id, user, label) = (tx.counters.next_session, tx.request.user.clone(), request.label.clone());
     tx.counters.next_session.0 += 1;
     tx.counters.sessions += 1;
-    tx.put(SESSION_COUNTS, user.clone(), &(own + 1));
-    tx.put(SESSIONS, id, &SessionRecord { user, label, opened: tx.request.time, files: 0, slots: [0; SESSION_SLOTS] });
+    allotment::add(tx, &user, Resource::Sessions, 1)?;
+    let (is_privileged, opened, slots) = (tx.request.is_privileged, tx.request.time, [0; SESSION_SLOTS]);
+    tx.put(SESSIONS, id, &SessionRecord { user, is_privileged, label, opened, files: 0, locks: 0, slots });
     Ok(id)
 }
 
@@ -45,15 +46,16 @@ pub fn end_all(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
 }
 
 fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataError> {
-    let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
-    for (_, inode) in files.keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
+    let files = (session, InodeId(0))..=(session, InodeId(u64::MAX));
+    for (_, inode) in CLAIMED_BY.range(files.clone()).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
         hold::release(tx, session, inode)?;
     }
-    let user = SESSIONS.referred(&tx.state, session)?.user;
-    match SESSION_COUNTS.referred(&tx.state, user.clone())? {
-        ..=1 => tx.delete(SESSION_COUNTS, user),
-        count => tx.put(SESSION_COUNTS, user, &(count - 1)),
+    for lost in LOST_CLAIMS.range(files).keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
+        tx.delete(LOST_CLAIMS, lost);
     }
+    let SessionRecord { user, locks, .. } = SESSIONS.referred(&tx.state, session)?;
+    allotment::add(tx, &user, Resource::Sessions, -1)?;
+    allotment::add(tx, &user, Resource::Locks, -locks.cast_signed())?;
     tx.delete(SESSIONS, session);
     tx.counters.sessions -= 1;
     Ok(())

@@ -6,8 +6,9 @@
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters, DirectoryGrants, EntryTarget,
-    ExtentRecord, FileClaims, FreedBlob, GroupRecord, InodeRecord, InodeReservation, NodeRecord, OldVersion,
-    ReceiptRecord, RequestRecord, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant, InodeRecord, InodeReservation, NodeRecord,
+    OldVersion, ReceiptRecord, RequestRecord, Resource, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
+    UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{Event, Principal, Quota, Revoked, Rights};
@@ -88,8 +89,8 @@ tables! {
     0x11 INODES: Table<InodeId, InodeRecord> => Inode;
     /// The second and further names of a file: its id, a directory, and the name in that directory.
     0x12 LINKS: Table<(InodeId, InodeId, NameBytes), ()> => Link;
-    /// The ids that clients can give to new files, by the first id of each range.
-    0x13 INODE_RESERVATIONS: Table<InodeId, InodeReservation> => InodeReservation;
+    /// The ids that clients can give to new files, by user and by the first id of each range.
+    0x13 INODE_RESERVATIONS: Table<(String, InodeId), InodeReservation> => InodeReservation;
     /// The extents of a version, by the commit that created it, and by the offset at which they end.
     0x14 EXTENTS: Table<(CommitNumber, u64), ExtentRecord> => Extent;
     /// The versions that files no longer have, by the commit that created them.
@@ -116,7 +117,7 @@ tables! {
     /// The open uploads, by their random ids.
     0x22 UPLOADS: Table<UploadNonce, UploadRecord> => Upload;
     /// The blobs of the open uploads of each name, newest first.
-    0x23 OPEN_UPLOADS: Table<NameBytes, Vec<BlobNumber>> => OpenUploads;
+    0x23 OPEN_UPLOADS: Table<(NameBytes, Reverse<BlobNumber>), ()> => OpenUpload;
     /// The blobs of the uploads that a recovery has closed.
     0x24 ABANDONED: Table<BlobNumber, FreedBlob> => Abandoned;
 
@@ -137,6 +138,8 @@ tables! {
     0x41 CLAIMS: Table<InodeId, FileClaims> => Claims;
     /// The files that each session claims.
     0x42 CLAIMED_BY: Table<(SessionId, InodeId), ()> => ClaimedBy;
+    /// The files whose claims a session has lost with its rights, until it releases them.
+    0x43 LOST_CLAIMS: Table<(SessionId, InodeId), ()> => LostClaim;
 
     /// The sums over the tree of each directory that has entries.
     0x50 USAGE: Table<InodeId, TreeUsage> => Usage;
@@ -150,17 +153,17 @@ tables! {
     0x54 TRASH_BELOW: Table<(InodeId, u64), TrashKey> => TrashBelow;
     /// The directories that have more of these items than their quota allows.
     0x55 EXCESS_TRASH: Table<InodeId, ()> => ExcessTrash;
-    /// For each user, the bytes that open uploads have storage nodes for and have not reported.
-    0x56 UNREPORTED: Table<String, u64> => Unreported;
 
     /// The users that were added, by name.
     0x60 USERS: Table<String, UserRecord> => User;
     /// The grants on each directory that has any.
     0x61 GRANTS: Table<InodeId, DirectoryGrants> => Grants;
     /// The same grants, by user or group.
-    0x62 GRANTED_TO: Table<(Principal, InodeId), Rights> => GrantedTo;
-    /// The number of sessions of each user that has any.
-    0x63 SESSION_COUNTS: Table<String, u64> => SessionCount;
+    0x62 GRANTED_TO: Table<(Principal, InodeId), IndexedGrant> => GrantedTo;
+    /// The same grants, by user or group and then by author.
+    0x63 GRANTED_BY: Table<(Principal, String, InodeId), Rights> => GrantedBy;
+    /// How much each user has of each resource, unless that is zero.
+    0x64 ALLOTMENTS: Table<(String, Resource), u64> => Allotment;
 }
 
 macro_rules! versions {
@@ -175,16 +178,17 @@ macro_rules! versions {
 versions! {
     BlobShare: 1;
     ChangeRecord: 1;
-    ChargeRecord: 1;
+    ChargeRecord: 2;
     ClusterRecord: 1;
     ClusterTime: 1;
-    Counters: 2;
+    Counters: 3;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
+    IndexedGrant: 1;
     InodeRecord: 2;
-    InodeReservation: 1;
+    InodeReservation: 2;
     FreedBlob: 1;
     LogPosition: 1;
     NodeRecord: 1;
@@ -195,13 +199,12 @@ versions! {
     RequestRecord: 2;
     Revoked: 1;
     Rights: 1;
-    SessionRecord: 1;
+    SessionRecord: 2;
     TokenSecret: 1;
     TrashKey: 1;
     TrashRecord: 2;
     TreeUsage: 1;
     UploadRecord: 2;
     UserRecord: 1;
-    Vec<BlobNumber>: 1;
     u64: 1;
 }

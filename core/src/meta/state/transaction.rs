@@ -1,7 +1,7 @@
 //! The changes that one log entry makes while it is applied.
 
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
-use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId};
+use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId, SessionId};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
 use crate::refusal::Refusal;
@@ -33,6 +33,8 @@ pub struct RequestOrigin {
     pub time: FileTime,
     /// What the trash records for removals.
     pub operation: OperationId,
+    /// The session on whose locks the changes depend.
+    pub session: Option<SessionId>,
 }
 
 impl<'v> Transaction<'v> {

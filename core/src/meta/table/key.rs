@@ -116,6 +116,7 @@ stored_as! {
     bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);
     Reverse<u64>: u64, |number| !number.0, |number| Some(Reverse(!number));
     Reverse<InodeId>: u64, |inode| !inode.0.0, |number| Some(Reverse(InodeId(!number)));
+    Reverse<BlobNumber>: u64, |blob| !blob.0.0, |number| Some(Reverse(BlobNumber(!number)));
     Reverse<CommitNumber>: u64, |commit| !commit.0.0, |number| Some(Reverse(CommitNumber(!number)));
 }
 

@@ -3,6 +3,7 @@
 mod listing;
 mod oracle;
 mod sequences;
+mod shares;
 mod usage;
 
 use super::*;

@@ -42,6 +42,7 @@ struct Tables {
     sessions: BTreeMap<SessionId, SessionRecord>,
     claims: BTreeMap<InodeId, FileClaims>,
     claimed_by: BTreeSet<(SessionId, InodeId)>,
+    lost_claims: BTreeSet<(SessionId, InodeId)>,
     sums: usage::Sums,
     quotas: BTreeMap<InodeId, Quota>,
     first_trash: BTreeMap<InodeId, u64>,
@@ -72,7 +73,7 @@ impl Tables {
                 StateRecord::Entry(key, target) => all.entries.extend([(key, target)]),
                 StateRecord::Inode(id, record) => all.inodes.extend([(id, record)]),
                 StateRecord::Link(key, ()) => all.links.extend([key]),
-                StateRecord::InodeReservation(first, record) => all.reservations.extend([(first, record)]),
+                StateRecord::InodeReservation((_, first), record) => all.reservations.extend([(first, record)]),
                 StateRecord::Extent(key, extent) => all.extents.extend([(key, extent)]),
                 StateRecord::Range(key, count) => all.ranges.extend([(key, count)]),
                 StateRecord::Share(key, share) => all.shares.extend([(key, share)]),
@@ -87,7 +88,9 @@ impl Tables {
                     all.uses.push((blob, VersionId { inode, created }));
                 }
                 StateRecord::Upload(nonce, record) => all.uploads.extend([(nonce, record)]),
-                StateRecord::OpenUploads(name, blobs) => all.open_uploads.extend([(name, blobs)]),
+                StateRecord::OpenUpload((name, Reverse(blob)), ()) => {
+                    all.open_uploads.entry(name).or_default().push(blob)
+                }
                 StateRecord::Abandoned(number, blob) => all.abandoned.extend([(number, blob)]),
                 StateRecord::Freed(_, freed) => assert_eq!(all.freed.insert(freed.blob.number, freed), None),
                 StateRecord::Group(group, record) => {
@@ -101,6 +104,7 @@ impl Tables {
                 StateRecord::Session(id, record) => all.sessions.extend([(id, record)]),
                 StateRecord::Claims(inode, claims) => all.claims.extend([(inode, claims)]),
                 StateRecord::ClaimedBy(key, ()) => all.claimed_by.extend([key]),
+                StateRecord::LostClaim(key, ()) => all.lost_claims.extend([key]),
                 StateRecord::Usage(directory, usage) => all.sums.trees.extend([(directory, usage)]),
                 StateRecord::Subdirectory(key, ()) => all.sums.subdirectories.extend([key]),
                 StateRecord::Quota(directory, quota) => all.quotas.extend([(directory, quota)]),
@@ -110,7 +114,9 @@ impl Tables {
                 }
                 StateRecord::TrashBelow(key, item) => all.sums.trash_below.extend([(key, item)]),
                 StateRecord::ExcessTrash(directory, ()) => all.sums.excess_trash.extend([directory]),
-                StateRecord::Unreported(user, bytes) => all.sums.unreported.extend([(user, bytes)]),
+                StateRecord::Allotment((user, Resource::UnreportedBytes), bytes) => {
+                    all.sums.unreported.extend([(user, bytes)])
+                }
                 StateRecord::RequestOrder(number, request) => all.request_order.push((number, request)),
                 _ => {}
             }
@@ -173,8 +179,13 @@ impl Tables {
         assert_eq!(self.counters.sessions, self.sessions.len() as u64);
         let claimed = self.claims.iter().flat_map(|(inode, claims)| claims.0.keys().map(|session| (*session, *inode)));
         assert_eq!(self.claimed_by, claimed.collect());
+        assert!(self.lost_claims.is_disjoint(&self.claimed_by));
+        assert!(self.lost_claims.iter().all(|(session, _)| self.sessions.contains_key(session)));
         for (id, session) in &self.sessions {
-            assert_eq!(session.files as usize, self.claimed_by.iter().filter(|(by, _)| by == id).count());
+            let files = self.claimed_by.union(&self.lost_claims).filter(|(by, _)| by == id);
+            let locks = |(_, inode): &(SessionId, InodeId)| Some(self.claims.get(inode)?.0.get(id)?.len() as u64);
+            assert_eq!(session.files as usize, files.clone().count());
+            assert_eq!(session.locks, files.map(|claim| locks(claim).unwrap_or(0).max(1)).sum::<u64>());
         }
         for claims in self.claims.values() {
             assert!(!claims.0.is_empty() && claims.0.keys().all(|session| self.sessions.contains_key(session)));
@@ -226,7 +237,7 @@ impl Tables {
                     (Some(0), open.groups)
                 }
                 BlobState::Abandoned => (Some(1), self.abandoned[number].groups),
-                BlobState::Freed => (Some(2), self.freed[number].groups),
+                BlobState::Freed { .. } => (Some(2), self.freed[number].groups),
             };
             stage.into_iter().for_each(|stage| stages[stage] += 1);
             groups.extend((0..count).map(|index| (*number, GroupIndex(index))));
@@ -252,7 +263,6 @@ impl Tables {
         assert_eq!(counters.freed_bytes, self.freed.values().map(|freed| freed.bytes).sum::<u64>());
         assert_eq!(counters.chunks, self.chunks);
         assert_eq!(counters.open_uploads, self.uploads.len() as u64);
-        assert_eq!(counters.inode_reservations, self.reservations.len() as u64);
         for (first, reservation) in &self.reservations {
             for (id, _) in self.inodes.range(*first..InodeId(first.0 + RESERVED_INODES)) {
                 let position = id.0 - first.0;

@@ -90,12 +90,16 @@ fn a_reservation_ends_when_it_is_used_up() {
 }
 
 #[test]
-fn the_oldest_reservation_ends_if_there_are_too_many() {
+fn the_oldest_reservation_of_a_user_ends_if_it_has_too_many() {
     let mut machine = Machine::with_nodes(3);
     let [oldest, second] = [(); 2].map(|()| machine.once(ReserveInodes).unwrap().start);
-    let full = inspect::Counters { inode_reservations: INODE_RESERVATIONS_MAX, ..counters(&machine.state).unwrap() };
-    machine.tamper(|state| COUNTERS.put(state, (), &full));
-    machine.once(ReserveInodes).unwrap();
+    for user in ["mallory", ADMIN] {
+        machine.user = user;
+        machine.once(ReserveInodes).unwrap();
+        let key = (user.to_owned(), inspect::Resource::InodeReservations);
+        machine.tamper(|state| ALLOTMENTS.put(state, key, &INODE_RESERVATIONS_MAX));
+        machine.once(ReserveInodes).unwrap();
+    }
     assert_eq!(create_as(&mut machine, "a", oldest), Err(Refusal::InodeNotReserved));
     assert_eq!(create_as(&mut machine, "a", second), Ok(second));
 }

@@ -1,7 +1,7 @@
 //! What a storage node can delete.
 
 use super::*;
-use crate::wire::membership::{CheckInventory, CheckedInventory, InventoryRecord};
+use crate::wire::membership::{CheckInventory, CheckWrites, CheckedInventory, InventoryRecord};
 
 /// Checks a chunk on the disk of node 2.
 fn check(machine: &Machine, record: InventoryRecord) -> CheckedInventory {
@@ -68,4 +68,24 @@ fn chunks_of_another_history_are_kept() {
     machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap();
     assert_eq!(judge(&machine, &[(open, 0, 1), (lost, 0, 1), (new, 0, 1)]), "--+");
     assert_eq!(check(&machine, record).garbage, [0]);
+}
+
+#[test]
+fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
+    let mut machine = Machine::with_nodes(3);
+    let [committed, aborted] = [1, 2].map(|nonce| machine.open(nonce, "a"));
+    let small = machine.apply(ReserveIds { random: 1 }).unwrap().ids.start;
+    let record = |(blob, index)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(1) };
+    let records = [(committed, 0), (committed, 1), (aborted, 0), (small, 0), (small, 1)].map(record).to_vec();
+    let ask = |machine: &Machine, deleted_before| {
+        let request = CheckWrites { records: records.clone(), deleted_before };
+        let checked = check_writes(&machine.state, NodeId(2), &request).unwrap();
+        (checked.left_over, checked.undecided)
+    };
+    assert_eq!(ask(&machine, 0), (vec![4], vec![0, 1, 2, 3]));
+    machine.commit(finished(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])])).unwrap();
+    machine.apply(AbortUpload { blob: aborted, nonce: None }).unwrap();
+    assert_eq!(counters(&machine.state).unwrap().urgent_before, 1, "aborting in turn must not fill the disks");
+    assert_eq!(ask(&machine, 0), (vec![1, 4], vec![2, 3]), "a backup may still need a freed blob");
+    assert_eq!(ask(&machine, 1), (vec![1, 2, 4], vec![3]));
 }

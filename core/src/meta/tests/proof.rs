@@ -8,7 +8,7 @@ use crate::wire::membership::{LateReport, OrderOutcome, Receipt};
 /// Returns the proof of a node for a chunk with content 0. The store of each node has the same number as the node.
 fn proof(node: u64, blob: BlobNumber, index: u32) -> CopyProof {
     let key = SECRET.key(NodeId(node), StoreId(node.into()));
-    key.prove(chunk_id(blob, ChunkIndex(index)), Epoch(1), checksum(index, 0))
+    key.prove(chunk_id(blob, ChunkIndex(index)), Epoch(1), checksum(index, 0), CHUNK)
 }
 
 fn nodes(machine: &Machine) -> StorageNodes {
@@ -35,6 +35,9 @@ fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
     ] {
         assert_eq!(reported(&machine, 1, wrong), Err(Refusal::BadReport), "{why}");
     }
+    let shorter = vec![report(0, 1, vec![ChunkReport { proofs: good.clone(), ..chunk(3, 1, 0, &[1, 2]) }])];
+    let checked = query(check_reports(&machine.state, &nodes(&machine), blob, shorter));
+    assert_eq!(checked, Err(Refusal::BadReport), "a quota would count one byte");
     assert_eq!(reported(&machine, 2, good.clone()), Err(Refusal::StaleEpoch { current: Epoch(1) }));
     machine.register(2, 50, 777).unwrap();
     assert!(reported(&machine, 1, good).is_ok(), "the copy is lost, and does not count");

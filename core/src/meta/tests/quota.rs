@@ -104,6 +104,9 @@ fn below_its_usage_a_quota_allows_what_raises_nothing() {
     let [_, second, _] = ["q/a", "q/b", "q/c"].map(|text| machine.store(text, 100).unwrap());
     machine.set_quota("q", Quota { bytes: Some(1), files: Some(1) });
     machine.store("q/a", 100).unwrap();
+    assert_eq!(machine.send(rewrite(&second, 10)), Err(Refusal::TrashFull), "an upload waits for the trash");
+    machine.wait(crate::limit::PURGE_DELAY_MS);
+    machine.reclaim_all();
     machine.send(rewrite(&second, 10)).unwrap();
     machine.once(move_of("q/b", "q/d")).unwrap();
     machine.remove("q/c");

@@ -100,7 +100,7 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
         machine.once(move_of("q/inner", "moved")).unwrap();
         assert_eq!([reserved(&machine, "q"), reserved(&machine, "moved")], [(70, 1); 2]);
         end(&mut machine, blob);
-        assert_eq!([CHARGES.number(), UNREPORTED.number()].map(|table| machine.rows_of(table)), [0, 0]);
+        assert_eq!([CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.rows_of(table)), [0, 0]);
     }
 }
 

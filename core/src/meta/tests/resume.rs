@@ -1,7 +1,7 @@
 //! Resuming an interrupted upload.
 
 use super::*;
-use crate::limit::{OPEN_UPLOADS_PER_NAME_MAX, RESUME_CANDIDATES_MAX};
+use crate::limit::RESUME_CANDIDATES_MAX;
 use crate::wire::metadata::{LocateUpload, RecordedChunk, ResumedUpload, UploadDifference};
 
 const SIZE: u64 = 20 * CHUNK as u64;
@@ -135,19 +135,14 @@ fn the_search_for_an_upload_to_resume_is_limited() {
 }
 
 #[test]
-fn an_upload_that_is_no_longer_listed_can_be_committed() {
+fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
     let mut machine = Machine::with_nodes(3);
-    let oldest = machine.open_over(1, "a");
-    for nonce in 0..OPEN_UPLOADS_PER_NAME_MAX as u128 {
-        machine.open_over(100 + nonce, "a");
-    }
-    let request = ListUploads { prefix: "".into(), after: None, limit: 1000 };
-    let listed = |machine: &Machine| machine.access().list_uploads(&request).unwrap().uploads;
-    assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
-    assert!(listed(&machine).iter().all(|upload| upload.blob != oldest));
-    let info = machine.commit(finished(oldest, 1, 0, vec![])).unwrap();
-    assert_eq!(machine.stat("a"), Ok(info));
-    assert_eq!(listed(&machine).len(), OPEN_UPLOADS_PER_NAME_MAX);
+    let blobs = Vec::from_iter((0..300).map(|nonce| machine.open_over(nonce, "a")));
+    let page = |after| machine.access().list_uploads(&ListUploads { prefix: "".into(), after, limit: 200 }).unwrap();
+    let first = page(None);
+    let second = page(first.uploads.last().map(|last| (last.name.clone(), last.blob)));
+    assert!(first.more && !second.more);
+    assert!(first.uploads.iter().chain(&second.uploads).map(|upload| upload.blob).eq(blobs.into_iter().rev()));
 }
 
 #[test]

@@ -180,8 +180,14 @@ fn a_client_brings_back_what_the_leader_has_signed() {
         GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes: addresses, domains, tokens: vec![] };
     let permit = nodes.leader_key().unwrap().issue(&placement.permission(CLIENT), command.until);
     let mut told = command.chunk.clone();
-    let prove =
-        |node| nodes.key(NodeId(node)).unwrap().prove(chunk_id(number, ChunkIndex(0)), Epoch::FIRST, told.checksum);
+    let prove = |node| {
+        nodes.key(NodeId(node)).unwrap().prove(
+            chunk_id(number, ChunkIndex(0)),
+            Epoch::FIRST,
+            told.checksum,
+            told.length,
+        )
+    };
     told.proofs = vec![prove(1), prove(2)];
     let request = SmallUpload { prepared: PreparedBlob { replication: 3, placement, permit }, chunk_size, chunk: told };
     assert_eq!(confirm_small_file(&nodes, CLIENT, request.clone()), Ok(command));
@@ -190,6 +196,13 @@ fn a_client_brings_back_what_the_leader_has_signed() {
     let mut other = request.clone();
     other.prepared.placement.blob.number.0 += 1;
     assert_eq!(confirm_small_file(&nodes, CLIENT, other), Err(Refusal::TokenInvalid));
+    let mut shorter = request.clone();
+    shorter.chunk.length -= 1;
+    assert_eq!(
+        confirm_small_file(&nodes, CLIENT, shorter).unwrap().chunk.holders,
+        [],
+        "a quota would count too little"
+    );
     let mut longer = request.clone();
     longer.prepared.permit.expires.0 += 1;
     assert_eq!(confirm_small_file(&nodes, CLIENT, longer), Err(Refusal::TokenInvalid));

@@ -1,8 +1,9 @@
 //! The trash does not count against a quota, and still cannot grow without a limit.
 
+use super::super::inode::usage;
 use super::quota::{bytes, excess, files};
 use super::*;
-use crate::limit::PURGE_DELAY_MS;
+use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 
 fn discard(machine: &mut Machine, text: &str, size: u64) -> FileInfo {
     machine.store(text, size).unwrap();
@@ -78,4 +79,51 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
     excess(machine.send(write(&file, 70..101)));
     machine.apply(EndSession { session }).unwrap();
     assert_eq!(machine.used("q"), (0, 0));
+}
+
+#[test]
+fn holding_replaced_files_does_not_store_more_and_more() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let session = machine.once(OpenSession { label: String::new() }).unwrap();
+    let mut replace = |number| {
+        let inode = machine.store("q/a", 100)?.inode;
+        machine.apply(SetClaim { session, inode, number, locks: Some(Vec::new()) }).unwrap();
+        machine.wait(delete_grace_ms());
+        machine.reclaim_all();
+        Ok(())
+    };
+    assert_eq!((1..10).try_for_each(&mut replace), Err(Refusal::TrashFull));
+    assert_eq!(machine.used("q").0, 400);
+    machine.send(rewrite(&machine.stat("q/a").unwrap(), 0)).expect("truncating works");
+}
+
+#[test]
+fn files_without_names_cannot_fill_the_trash() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let unnamed = Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
+    let stored = Vec::from_iter((0..4).map(|_| machine.send(unnamed.clone()).map(drop)));
+    assert_eq!(stored, [Ok(()), Ok(()), Ok(()), Err(Refusal::TrashFull)]);
+}
+
+#[test]
+fn bytes_that_are_overwritten_in_place_have_a_bound() {
+    let mut machine = Machine::with_quota(bytes(100));
+    let (first, directory) = (machine.store("q/a", 60).unwrap(), machine.inode("q"));
+    let displaced = |machine: &Machine| usage::charges(&machine.state, directory).unwrap().displaced.bytes;
+    let file = machine.send(write(&first, 0..30)).unwrap();
+    assert_eq!(displaced(&machine), 0, "the quota counts both blobs");
+    let file = machine.send(write(&file, 0..60)).unwrap();
+    assert_eq!(displaced(&machine), 90);
+    machine.send(merge_of(&first, 0..60)).unwrap();
+    assert_eq!(displaced(&machine), 150, "no revision uses the bytes of a late merge");
+
+    let mut flooded = Machine { is_checked: false, ..machine.clone() };
+    let mut record = CHARGES.referred(&flooded.state, directory).unwrap();
+    record.charges.displaced.bytes += i128::from(DISPLACED_BYTES_ALLOWED);
+    flooded.tamper(|state| CHARGES.put(state, directory, &record));
+    assert_eq!(flooded.send(write(&file, 0..60)), Err(Refusal::TrashFull));
+
+    machine.wait(DISPLACED_KEPT_MS);
+    machine.reclaim_all();
+    assert_eq!(displaced(&machine), 0);
 }

@@ -12,7 +12,7 @@
 //!
 //! Each entry of the log does a limited part of this work. The leader decides when storage nodes get the list. It first
 //! waits for a backup of the metadata that has the blob in this list. Otherwise, a recovery could bring back files
-//! whose chunks are deleted. After a purge, and when much displaced data is freed ([`DISPLACED_BYTES_PER_BACKUP`]), the leader
+//! whose chunks are deleted. After a purge, and when much displaced or aborted data is freed ([`freed::count_waste`]), the leader
 //! asks for this backup at once.
 //!
 //! Uploads that a recovery has closed are kept until an operator gives them up, because they may have been committed after
@@ -20,8 +20,8 @@
 
 use crate::id::UploadNonce;
 use crate::limit::{
-    DELETE_GRACE_MIN_MS, DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_EXTENTS_PER_ENTRY_MAX,
-    FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS, UPLOADS_CHECKED_AT_ONCE,
+    DELETE_GRACE_MIN_MS, FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
+    UPLOADS_CHECKED_AT_ONCE,
 };
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
@@ -32,7 +32,7 @@ use crate::meta::inode::{extent_removal, hold, inodes, trash, version};
 use crate::meta::record::{
     InodePlace, InodeRecord, OldVersion, OpenBlob, Retention, TrashItem, TrashKey, UploadRecord,
 };
-use crate::meta::state::{FREED, INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
+use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
 use crate::refusal::Refusal;
@@ -133,8 +133,6 @@ fn close_expired_uploads(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Re
 fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, MetadataError> {
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
     let (mut work, mut room) = (0, FREED_EXTENTS_PER_ENTRY_MAX);
-    let (least, most) = DISPLACED_BYTES_PER_BACKUP.into_inner();
-    let displaced_max = (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(least, most);
     for retention in Retention::ALL.into_iter().rev() {
         let first = TrashKey { retention, at: tx.counters.first_in_trash[retention as usize], number: 0 };
         let last = TrashKey { retention, at: ClusterTime(u64::MAX), number: u64::MAX };
@@ -147,14 +145,11 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
             let freed_before = tx.counters.freed_bytes;
             work += 1;
             expire(tx, key, &mut room)?;
-            if retention == Retention::Brief {
-                tx.counters.displaced_bytes += tx.counters.freed_bytes - freed_before;
-            }
-            // An item that takes several entries may have been purged.
-            let is_purged = matches!(retention, Retention::Purged | Retention::Expired);
-            if is_purged || tx.counters.displaced_bytes >= displaced_max {
-                tx.counters.urgent_before = FREED.bounds(&tx.state)?.next;
-                tx.counters.displaced_bytes = 0;
+            match retention {
+                Retention::Grace => {}
+                Retention::Brief => freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?,
+                // An item that takes several entries may have been purged.
+                Retention::Purged | Retention::Expired => freed::hurry(tx)?,
             }
         }
     }

@@ -265,7 +265,7 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
         assert_eq!(get(&store, damaged, Epoch(1)).await.err(), Some(StoreError::Damaged));
         assert_eq!(take_reports(&store), []);
         let begun = store.begin_write(damaged, Epoch(1), size + 1).await;
-        assert!(matches!(begun, Ok(BeginWrite::Held(_))), "another length is another chunk");
+        assert!(matches!(begun, Ok(BeginWrite::Held { .. })), "another length is another chunk");
         let other = content(99, size);
         assert_eq!(put(&store, damaged, Epoch(1), &other).await, Err(StoreError::OtherBytes));
         assert_eq!(get(&store, damaged, Epoch(1)).await.err(), Some(StoreError::Damaged));
@@ -275,7 +275,9 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
         assert_eq!(take_reports(&store), []);
         assert!(!store.is_damaged(damaged, Epoch(1)));
         let again = store.begin_write(damaged, Epoch(1), size).await;
-        assert!(matches!(again, Ok(BeginWrite::Held(sum)) if sum == ChunkSums::of(&content(number, size)).checksum()));
+        assert!(
+            matches!(again, Ok(BeginWrite::Held { checksum: sum, .. }) if sum == ChunkSums::of(&content(number, size)).checksum())
+        );
         let load = store.load();
         assert_eq!((load.chunk_count, load.chunk_bytes), (before.chunk_count, before.chunk_bytes));
         store.close().await;
@@ -305,7 +307,7 @@ async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_pla
     assert_eq!(slow.read(0, 150_000).await.err(), Some(StoreError::Damaged));
     slow.found_damaged().await;
     assert_eq!(take_reports(&store), []);
-    assert!(matches!(store.begin_write(chunk(2), Epoch(1), 150_000).await, Ok(BeginWrite::Held(_))));
+    assert!(matches!(store.begin_write(chunk(2), Epoch(1), 150_000).await, Ok(BeginWrite::Held { .. })));
 }
 
 #[tokio::test]

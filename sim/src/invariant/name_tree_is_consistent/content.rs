@@ -113,7 +113,7 @@ pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
             }
             BlobState::Stored { length, .. } => check_stored(tables, *blob, record.chunk_size, *length)?,
             BlobState::Open(open) => check_open(tables, *blob, open)?,
-            BlobState::Abandoned | BlobState::Freed => {}
+            BlobState::Abandoned | BlobState::Freed { .. } => {}
         }
     }
     Ok(tables.blobs.len() as u64)

@@ -115,7 +115,7 @@ fn a_blob_has_exactly_the_users_that_refer_to_it() {
         shares(state);
         state.uses.insert((blob, deleted))
     }));
-    assert!(fails(|state| state.blob_mut(1).state = BlobState::Freed), "it is freed");
+    assert!(fails(|state| state.blob_mut(1).state = BlobState::Freed { position: 0 }), "it is freed");
     assert!(
         fails(|state| {
             *state.version_mut(FILE) = version(3, None);

@@ -110,8 +110,8 @@ fn add_blobs(state: &mut StateTables) {
     };
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
-    state.unreported.insert("".into(), 16 * u64::from(blob(BlobState::Freed).chunk_size.bytes()));
-    state.open_uploads.insert("b".into(), vec![number]);
+    state.unreported.insert("".into(), 16 * u64::from(blob(BlobState::Abandoned).chunk_size.bytes()));
+    state.open_uploads.insert(("b".into(), number));
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
 }
 

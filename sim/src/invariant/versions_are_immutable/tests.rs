@@ -64,7 +64,7 @@ fn blob_numbers_are_never_reused() {
 fn a_blob_never_returns_to_an_earlier_stage_or_changes() {
     let becomes = |number, stage| changed(|state| state.blob_mut(number).state = stage);
     let stored = |length| BlobState::Stored { length, first_user: None };
-    assert!(!becomes(1, stored(100)) && !becomes(1, BlobState::Freed) && !becomes(2, stored(7)));
+    assert!(!becomes(1, stored(100)) && !becomes(1, BlobState::Freed { position: 0 }) && !becomes(2, stored(7)));
     assert!(becomes(1, stored(101)) && becomes(1, BlobState::Abandoned));
     assert!(changed(|state| state.blob_mut(1).state = state.blob_mut(2).state.clone()), "uploaded again");
 }
@@ -84,7 +84,7 @@ fn inode_ids_are_never_reused() {
     let first = InodeId(RESERVED_INODES);
     let reserve = |used| {
         move |state: &mut StateTables| {
-            let mut reservation = InodeReservation { user: String::new(), used: Default::default() };
+            let mut reservation = InodeReservation::default();
             reservation.used[0] = used;
             state.reservations.insert(first, reservation);
             state.counters.next_inode = InodeId(2 * RESERVED_INODES);

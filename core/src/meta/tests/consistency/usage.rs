@@ -60,7 +60,10 @@ impl Tables {
                     kept.map_or(0, InodeRecord::stored_bytes)
                 }
                 TrashItem::Version(id) => self.old_versions[&(id.inode, id.created)].version.totals().stored_bytes,
-                TrashItem::Change(_) => 0,
+                TrashItem::Change(_) => {
+                    sums.charge(&record.marked, record.stored_bytes, |charges| &mut charges.displaced);
+                    continue;
+                }
             };
             assert_eq!(record.stored_bytes, bytes, "{key:?}");
             if key.retention < Retention::Purged {

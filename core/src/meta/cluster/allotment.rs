@@ -1,0 +1,20 @@
+//! Counts how much each user has of each [`Resource`], so that one user cannot take the share of all others.
+
+use crate::meta::record::Resource;
+use crate::meta::state::{ALLOTMENTS, Transaction};
+use crate::meta::table::StateError;
+
+/// Returns how much the caller has.
+pub fn of_caller(tx: &Transaction<'_>, resource: Resource) -> Result<u64, StateError> {
+    Ok(ALLOTMENTS.get(&tx.state, (tx.request.user.clone(), resource))?.unwrap_or(0))
+}
+
+/// Changes how much a user has.
+pub fn add(tx: &mut Transaction<'_>, user: &str, resource: Resource, difference: i64) -> Result<(), StateError> {
+    let key = (user.to_owned(), resource);
+    match ALLOTMENTS.get(&tx.state, key.clone())?.unwrap_or(0).saturating_add_signed(difference) {
+        0 => tx.delete(ALLOTMENTS, key),
+        amount => tx.put(ALLOTMENTS, key, &amount),
+    }
+    Ok(())
+}

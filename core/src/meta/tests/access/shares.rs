@@ -1,0 +1,144 @@
+//! One user cannot take or block what all share: locks, kept results, and the ways to grants.
+
+use super::super::quota::{bytes, excess};
+use super::*;
+use crate::id::SessionId;
+use crate::limit::{
+    DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS, REQUESTS_KEPT_BYTES_MAX, USER_LOCKS_MAX,
+    WAY_READS_PER_AUTHOR_MAX, YOUNG_RESULT_MS,
+};
+use LockMode::{Exclusive, Shared};
+use inspect::Resource;
+
+impl Machine {
+    fn session_of(&mut self, user: &'static str) -> (&'static str, SessionId) {
+        (user, self.by(user, |machine| machine.once(OpenSession { label: String::new() })).unwrap())
+    }
+
+    /// Claims a file with one lock for each of its first `count` bytes. Returns true if that is granted.
+    fn lock(
+        &mut self,
+        (user, session): (&'static str, SessionId),
+        inode: InodeId,
+        (mode, count): (LockMode, usize),
+    ) -> Result<bool, Refusal> {
+        let lock = |at| Lock { kind: LockKind::Record, mode, range: at..at + 1, process: 1 };
+        let (number, locks) = (self.log.len() as u64, Some((0..count as u64).map(lock).collect()));
+        let outcome = self.by(user, |machine| machine.apply(SetClaim { session, inode, number, locks }))?;
+        Ok(outcome != ClaimOutcome::Conflict)
+    }
+
+    fn set_allotment(&mut self, user: &str, resource: Resource, amount: u64) {
+        self.is_checked = false;
+        self.tamper(|state| ALLOTMENTS.put(state, (user.to_owned(), resource), &amount));
+    }
+
+    fn forbidden_claims(&self) -> TakeClaims {
+        claims_without_rights(&self.state, None).unwrap().0
+    }
+}
+
+#[test]
+fn a_reader_leaves_locks_of_a_file_to_others_however_many_sessions_it_has() {
+    let (mut machine, file) = with_homes();
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    let [first, second, alice] = ["mallory", "mallory", "alice"].map(|user| machine.session_of(user));
+    assert_eq!(machine.lock(first, file.inode, (Shared, FILE_LOCKS_MAX / 2)), Ok(true));
+    assert_eq!(machine.lock(second, file.inode, (Shared, 0)), Err(Refusal::TooManyLocks));
+    assert_eq!(machine.lock(alice, file.inode, (Shared, FILE_LOCKS_MAX / 4)), Ok(true));
+    assert_eq!(machine.lock(first, file.inode, (Shared, FILE_LOCKS_MAX / 2 - 1)), Ok(true), "releasing always works");
+}
+
+#[test]
+fn a_user_without_a_grant_cannot_fill_the_metadata_with_locks() {
+    let mut machine = Machine::checked();
+    let (session, ids) = (machine.session_of("eve"), machine.by("eve", |it| it.once(ReserveInodes)).unwrap());
+    machine.set_allotment("eve", Resource::Locks, USER_LOCKS_MAX - 5);
+    assert_eq!(machine.lock(session, ids.start, (Exclusive, 5)), Ok(true));
+    assert_eq!(machine.lock(session, InodeId(ids.start.0 + 1), (Exclusive, 0)), Err(Refusal::TooManyLocks));
+}
+
+#[test]
+fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
+    let (mut machine, file) = with_homes();
+    let own = machine.upload("home/mallory/own", 0);
+    machine.grant("home/alice", user("mallory"), "read,write").unwrap();
+    let [mallory, alice] = ["mallory", "alice"].map(|user| machine.session_of(user));
+    for inode in [file.inode, own.inode] {
+        machine.lock(mallory, inode, (Exclusive, 3)).unwrap();
+    }
+    assert_eq!(machine.forbidden_claims().claims, []);
+    let (directory, removed) = (directory("home/alice"), Right::Write.into());
+    machine.once(ChangeGrant { directory, principal: user("mallory"), added: Rights::NONE, removed }).unwrap();
+    let forbidden = machine.forbidden_claims();
+    assert_eq!(forbidden.claims, [(mallory.1, file.inode)]);
+
+    let mut granted_again = machine.clone();
+    granted_again.grant("home/alice", user("mallory"), "write").unwrap();
+    granted_again.apply(forbidden.clone()).unwrap();
+    assert_eq!(granted_again.lock(alice, file.inode, (Exclusive, 1)), Ok(false));
+
+    machine.apply(forbidden).unwrap();
+    assert_eq!(machine.lock(alice, file.inode, (Exclusive, 1)), Ok(true));
+    machine.grant("home/alice", user("mallory"), "write").unwrap();
+    let truncate = |machine: &mut Machine, file| {
+        let key = RequestKey { session: Some(mallory.1), ..machine.key(machine.log.len() as u128) };
+        machine.by("mallory", |machine| machine.apply(key.of(rewrite(file, 0)))).map(drop)
+    };
+    assert_eq!([truncate(&mut machine, &file), truncate(&mut machine, &own)], [Err(Refusal::LockLost), Ok(())]);
+    assert_eq!(machine.lock(mallory, file.inode, (Exclusive, 1)), Err(Refusal::LockLost));
+    machine.clone().apply(EndSession { session: mallory.1 }).unwrap();
+    machine.lock(mallory, file.inode, (Exclusive, 0)).unwrap();
+    assert_eq!(machine.lock(mallory, file.inode, (Exclusive, 1)), Ok(false), "alice has it now");
+}
+
+#[test]
+fn a_former_reader_cannot_keep_a_quota_full() {
+    let (mut machine, file) = with_homes();
+    machine.set_quota("home/alice", bytes(file.size));
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    let session = machine.session_of("mallory");
+    machine.lock(session, file.inode, (Shared, 0)).unwrap();
+    machine.remove("home/alice/pay");
+    machine.purge("home/alice/");
+    machine.wait(PURGE_DELAY_MS);
+    machine.reclaim_all();
+    excess(machine.store("home/alice/new", 1));
+    machine.revoke("home/alice", user("mallory")).unwrap();
+    machine.apply(machine.forbidden_claims()).unwrap();
+    machine.store("home/alice/new", file.size).unwrap();
+}
+
+#[test]
+fn deep_grants_of_one_user_do_not_hide_those_of_others() {
+    let mut machine = Machine::with_nodes(0);
+    machine.share("mallory", "mallory", "all");
+    machine.share("zoe", "zoe", "all");
+    for number in 0..=WAY_READS_PER_AUTHOR_MAX / (DEPTH_MAX - 2) {
+        let deep = format!("mallory/{number}{}", "/d".repeat(DEPTH_MAX - 2));
+        machine.by("mallory", |machine| machine.share(&deep, "alice", "list"));
+    }
+    machine.by("zoe", |machine| machine.share("zoe/shared", "alice", "list"));
+    machine.make_directory(1, "public").unwrap();
+    machine.grant("public", group("everyone"), "list").unwrap();
+    let root = ListLevel { start: InodeId::ROOT, prefix: "".into(), after: None, limit: 10 };
+    let entries = machine.ask("alice", |access| access.list_level(&root)).unwrap().entries;
+    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.text().to_string())), ["mallory/", "public/", "zoe/"]);
+}
+
+#[test]
+fn a_flood_of_large_results_does_not_push_out_young_ones() {
+    let (mut machine, _) = with_homes();
+    let large = |machine: &mut Machine, user| {
+        let text = format!("home/{user}/{}{}", machine.log.len(), format!("/{:x<200}", "").repeat(4));
+        machine.by(user, |machine| machine.once(whole(&text, Expect::Any, 0))).map(drop)
+    };
+    large(&mut machine, "mallory").unwrap();
+    machine.set_allotment("mallory", Resource::LargeResultBytes, LARGE_RESULT_BYTES_ALLOWED + 1);
+    let full = inspect::Counters { request_bytes: REQUESTS_KEPT_BYTES_MAX, ..counters(&machine.state).unwrap() };
+    machine.tamper(|state| COUNTERS.put(state, (), &full));
+    assert_eq!(large(&mut machine, "mallory"), Err(Refusal::Overloaded));
+    assert_eq!(large(&mut machine.clone(), "alice"), Ok(()));
+    machine.wait(YOUNG_RESULT_MS);
+    assert_eq!(large(&mut machine, "mallory"), Ok(()));
+}

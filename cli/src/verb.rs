@@ -54,6 +54,7 @@ pub enum Verb {
     /// Show or change the number of copies of files
     Replication(replication::ReplicationArgs),
     /// Show how much space directories use
+    #[command(alias = "size")]
     Du(du::DuArgs),
     /// Show or change the limits of a directory
     Quota(quota::QuotaArgs),

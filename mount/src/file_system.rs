@@ -12,7 +12,7 @@ use crate::interface::{
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
 use crate::volume::{OpenDirectory, OpenFile, Volume};
-use crate::{MountSettings, MountStatus};
+use crate::{MountSettings, MountSource, MountStatus};
 use bytes::Bytes;
 use dfs_client::{Client, SessionId, World};
 use dfs_core::id::OperationId;
@@ -87,6 +87,12 @@ impl FileSystem {
     #[must_use]
     pub fn status(&self) -> MountStatus {
         self.volume.status()
+    }
+
+    /// Returns what is mounted, once the cluster has responded.
+    #[must_use]
+    pub fn source(&self) -> Option<MountSource> {
+        self.volume.mount_source()
     }
 
     /// Returns true if a commit that no program waits for may still take effect.

@@ -38,7 +38,7 @@ pub use interface::{
 };
 pub use kernel::Mount;
 pub use limit::{CACHE_TIME, INODE_CACHE_BYTES};
-pub use mount_point::{MountPoint, MountStatus};
+pub use mount_point::{MountPoint, MountSource, MountStatus};
 pub use rustix::io::Errno;
 pub use settings::MountSettings;
 pub use written_bytes::WrittenBytes;

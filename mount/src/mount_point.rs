@@ -2,14 +2,42 @@
 
 use crate::error::MountError;
 use crate::limit::REQUEST_BYTES_MAX;
+use dfs_core::id::ClusterId;
+use dfs_core::limit::NAME_BYTES_MAX;
+use dfs_core::name::NameBytes;
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
 /// The extended attribute of the root that has the [`MountStatus`].
 pub(crate) const STATUS_ATTRIBUTE: &str = "system.dfs.status";
+
+/// The extended attribute that has the [`MountSource`]. Every user of the mount can read it.
+pub(crate) const SOURCE_ATTRIBUTE: &str = "system.dfs.source";
+
+/// The directory of a cluster that a mount shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountSource {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The name of the directory with a slash; empty for the root.
+    pub prefix: NameBytes,
+}
+
+impl MountSource {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        [format!("{} ", self.cluster).as_bytes(), &self.prefix].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<MountSource> {
+        let (cluster, prefix) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ')?);
+        Some(MountSource { cluster: str::from_utf8(cluster).ok()?.parse().ok()?, prefix: prefix[1..].into() })
+    }
+}
 
 /// What a running mount reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +68,8 @@ pub struct MountPoint {
     path: PathBuf,
     /// The major and minor number, such as `0:52`.
     device: String,
+    /// The directory of the file system that is mounted here. It is `/` except for a bind mount.
+    root: PathBuf,
 }
 
 impl MountPoint {
@@ -52,15 +82,43 @@ impl MountPoint {
         within_parent().and_then(MountPoint::at).or_else(|| MountPoint::at(path.canonicalize().ok()?))
     }
 
-    /// Reads the table of mounts: proc_pid_mountinfo(5).
     fn at(path: PathBuf) -> Option<MountPoint> {
-        let escaped = ['\\', ' ', '\t', '\n'].iter().fold(path.to_string_lossy().into_owned(), |text, special| {
-            text.replace(*special, &format!("\\{:03o}", u32::from(*special)))
-        });
-        let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?).into_owned();
-        let line = table.lines().rfind(|line| line.split(' ').nth(4) == Some(&escaped))?;
-        let device = line.split(' ').nth(2)?.to_owned();
-        line.contains(" - fuse.dfs ").then_some(MountPoint { path, device })
+        MountPoint::all().into_iter().rfind(|mount| mount.path == path)
+    }
+
+    /// Returns the mounts of clusters that no other mount on the same directory hides. See proc_pid_mountinfo(5).
+    #[must_use]
+    pub fn all() -> Vec<MountPoint> {
+        let mut mounts: Vec<MountPoint> = Vec::new();
+        for line in fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n') {
+            let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
+            let [_, _, device, root, path, ref rest @ ..] = fields[..] else { continue };
+            let (path, device) = (unescape(path), String::from_utf8_lossy(device).into_owned());
+            mounts.retain(|earlier| earlier.path != path);
+            if rest.windows(2).any(|pair| pair == [&b"-"[..], b"fuse.dfs"]) {
+                mounts.push(MountPoint { path, device, root: unescape(root) });
+            }
+        }
+        mounts
+    }
+
+    /// Returns the real path of the directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Asks the mount what it shows at `below`, a relative path that need not exist. Returns `None` if its process has died, or if
+    /// this user cannot use it.
+    #[must_use]
+    pub fn source_at(&self, below: &Path) -> Option<MountSource> {
+        let mut value = vec![0; 2 * NAME_BYTES_MAX];
+        let length = rustix::fs::getxattr(&self.path, SOURCE_ATTRIBUTE, &mut value[..]).ok()?;
+        let mut source = MountSource::decode(&value[..length])?;
+        for component in self.root.iter().skip(1).chain(below) {
+            source.prefix = NameBytes::concat(&[&source.prefix, component.as_bytes(), b"/"]);
+        }
+        Some(source)
     }
 
     /// Asks the mount for its status. Returns `None` if its process has died.
@@ -98,6 +156,17 @@ impl MountPoint {
         let _ =
             fs::write(format!("/sys/class/bdi/{}/read_ahead_kb", self.device), (REQUEST_BYTES_MAX / 1024).to_string());
     }
+}
+
+/// Decodes a path in the table of mounts. Each backslash there begins the three octal digits of a byte.
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut bytes = parts.next().unwrap_or_default().to_vec();
+    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
+        bytes.extend(str::from_utf8(digits).ok().and_then(|digits| u8::from_str_radix(digits, 8).ok()));
+        bytes.extend(rest);
+    }
+    OsStr::from_bytes(&bytes).into()
 }
 
 /// Checks that a cluster can be mounted on a directory, and returns its real path. Removes a mount whose process has died.

@@ -36,7 +36,7 @@ use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
 use crate::state::InodeState;
 use crate::walk::WalkTable;
-use crate::{MountSettings, MountStatus, WrittenBytes};
+use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
 use dfs_core::id::History;
 use dfs_core::time::FileTime;
@@ -163,6 +163,11 @@ impl Volume {
 
     pub fn receive(&self, bytes: &[u8]) -> Result<WrittenBytes, Errno> {
         WrittenBytes::receive(bytes, &self.memory.writing, &self.settings.temporary_directory)
+    }
+
+    pub fn mount_source(&self) -> Option<MountSource> {
+        let prefix = self.settings.prefix.as_ref().map(|name| name.prefix()).unwrap_or_default();
+        Some(MountSource { cluster: self.client.cluster_id()?, prefix })
     }
 
     pub fn status(&self) -> MountStatus {

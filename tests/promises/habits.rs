@@ -150,6 +150,8 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         is 'named/a\ b/ named/x' tab 'get --cluster prod named/'; is named/x tab 'cat prod:named/x'
         is prod tab 'status --cluster pr'; is undelete tab 'undel'; is bin/ tab 'put bi'; is '' tab 'cat named/'
         is named/ tab 'put x prod:name'; is bin/ tab 'get prod:named/x bi'
+        is storage-1 tab 'cluster restart --cluster prod storage-1'; is metadata-1 tab 'nodes --cluster prod metadata-1'
+        fails 2 "write '--cluster prod'" dfs-cli status prod:; fails 3 wildcards dfs-cli rm 'prod:named/*'
         fails 3 'dfs:prdo:x' dfs-cli put x prdo:x --cluster prod; fails 3 prdo dfs-cli mkdir prdo:a --cluster prod
         dfs-cli cluster forget prod; fails 3 'no cluster has the name' dfs-cli ls --cluster prod
         fails 2 metadata dfs-cli cluster up -m 2 --cluster new; [[ $(dfs-cli cluster list) == 'no cluster has'* ]]"#,

@@ -36,6 +36,8 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(admin, "users add alice").fails(4, "the user alice already exists");
     run(admin, "users add carol --quota 1MiB --output alice.toml").fails(4, "alice.toml");
     run(admin, "users show carol").fails(3, "there is no user carol");
+    let added = run(admin, "users add dave --quota 1GiB").succeeds().stderr;
+    assert!(added.contains("1 GiB and 65536 files"), "{added}");
     fs::create_dir_all(cluster.path().join("tree/empty")).unwrap();
     fs::write(cluster.path().join("tree/pay"), "secret").unwrap();
 

@@ -19,6 +19,9 @@ pub struct TransferArgs {
     pub bandwidth: BandwidthArgs,
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    /// Accepted as in rclone. A terminal shows the progress anyway.
+    #[arg(short = 'P', long = "progress", hide = true)]
+    _progress: bool,
 }
 
 /// The option `--bwlimit`.
@@ -39,7 +42,7 @@ impl BandwidthArgs {
 impl TransferArgs {
     /// Returns these options for the cluster that the arguments are in, like [`ClusterArgs::of`].
     pub fn of<'a>(&self, paths: impl IntoIterator<Item = &'a RemotePath>) -> Result<TransferArgs, Failure> {
-        Ok(TransferArgs { bandwidth: self.bandwidth, cluster: self.cluster.of(paths)? })
+        Ok(TransferArgs { cluster: self.cluster.of(paths)?, ..*self })
     }
 
     /// Creates a client of the cluster, like [`ClusterArgs::client`]. All its transfers share the limit.

@@ -29,6 +29,15 @@ impl From<ClientError> for Failure {
     }
 }
 
+/// Returns the advice for a name that does not exist.
+pub fn where_to_look(name: &[u8]) -> &'static str {
+    if name.contains(&b'*') {
+        "names in the cluster take no wildcards; use a directory with -r, or --prefix for `ls` and `rm`"
+    } else {
+        "see `dfs-cli ls` for the names that exist"
+    }
+}
+
 /// Returns one line of advice for an error, such as an option to use.
 fn hint(error: &ClientError) -> Option<String> {
     let hint = match error {
@@ -55,7 +64,7 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
         ClientError::Unreachable { .. } => "check that the cluster is running and that the addresses are right",
         ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
-        ClientError::NotFound { .. } => "see `dfs-cli ls` for the names that exist",
+        ClientError::NotFound { target } => where_to_look(target.to_string().as_bytes()),
         ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
         ClientError::Replaced { .. } => "run the same command again to replace what the file has now",
         ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",

@@ -1,10 +1,11 @@
 //! The `dfs-cli` command line: name, version, help and commands.
 
+use crate::command::cluster_name::ClusterName;
 use crate::command::exit::Exit;
 use crate::command::help;
 use crate::verb::Verb;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser};
 use std::ffi::OsString;
 
 /// A fault-tolerant distributed file system.
@@ -19,12 +20,24 @@ pub struct CommandLine {
 impl CommandLine {
     /// Parses the arguments of the process. The error may also be the text of `--help` or `--version`.
     pub fn from_arguments(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
-        let matches = help::grouped(CommandLine::command()).try_get_matches_from(arguments);
+        let command = without_short_name(CommandLine::command(), arguments.get(1));
+        let matches = help::grouped(command).try_get_matches_from(arguments);
         CommandLine::from_arg_matches(&matches.map_err(without_bad_tips)?)
     }
 }
 
+/// Refuses `-n` for `--name` after `rm`, `put` and `get`. Who types these expects a dry run, as in rclone and in our `sync`.
+fn without_short_name(command: Command, verb: Option<&OsString>) -> Command {
+    let is_alias = |candidate: &Command| verb.is_some_and(|verb| candidate.get_all_aliases().any(|it| it == verb));
+    let is_name = |argument: &Arg| argument.get_id() == "name";
+    command.mut_subcommands(|candidate| match is_alias(&candidate) {
+        true => candidate.mut_args(|argument| if is_name(&argument) { argument.short(None) } else { argument }),
+        false => candidate,
+    })
+}
+
 /// Removes the tips that mislead. Clap suggests `--exclude` for `--include`, and to pass an unknown option as a name.
+/// Adds one for the name of a cluster.
 fn without_bad_tips(mut error: clap::Error) -> clap::Error {
     let (typed, tip) = match error.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
@@ -45,6 +58,12 @@ fn without_bad_tips(mut error: clap::Error) -> clap::Error {
         error.insert(tip, ContextValue::Strings(close));
     }
     error.remove(ContextKind::Suggested);
+    if let Ok(cluster) = typed.trim_end_matches(':').parse::<ClusterName>()
+        && cluster.path().is_ok()
+    {
+        let tip = format!("to use the cluster {cluster}, write '--cluster {cluster}'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     error
 }
 
@@ -162,6 +181,8 @@ mod tests {
             "dfs-cli undelete --prefix a --since 2h",
             "dfs-cli mkdir -p a b/",
             "dfs-cli df -h",
+            "dfs-cli size a",
+            "dfs-cli sync a dfs:b --progress",
             "dfs-cli mount here -d",
             "dfs-cli mount -d here --prefix a",
             "dfs-cli mount dfs:a here --daemon",
@@ -181,6 +202,13 @@ mod tests {
         };
         assert_eq!(["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"].map(has_tip), [true; 3]);
         assert_eq!(["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip), [false; 3]);
+    }
+
+    #[test]
+    fn what_looks_like_a_dry_run_deletes_nothing() {
+        let is_understood = |line: &str| CommandLine::from_arguments(line.split(' ').map(Into::into).collect()).is_ok();
+        assert_eq!(["dfs-cli rm -n a", "dfs-cli rm -rn a", "dfs-cli put -n a b"].map(is_understood), [false; 3]);
+        assert_eq!(["dfs-cli rm --name a", "dfs-cli delete -n a", "dfs-cli mv a b"].map(is_understood), [true; 3]);
     }
 
     #[test]

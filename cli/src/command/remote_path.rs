@@ -4,6 +4,7 @@
 //! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
 //! must not begin like that of a cluster. The option `--name` takes a name literally.
 
+use crate::command::client_failure::where_to_look;
 use crate::command::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -176,8 +177,7 @@ impl RemotePath {
 
     pub fn not_found(&self) -> Failure {
         let what = if self.has_slash { "directory" } else { "file or directory" };
-        Failure::new(Exit::NotFound, format_args!("no such {what}: {self}"))
-            .hint("see `dfs-cli ls` for the names that exist")
+        Failure::new(Exit::NotFound, format_args!("no such {what}: {self}")).hint(where_to_look(&self.prefix()))
     }
 
     /// Does something with a file. If this is a directory instead, the failure says so and has the advice `hint`.

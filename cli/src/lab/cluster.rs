@@ -4,6 +4,7 @@ pub mod name;
 mod up;
 
 use crate::command::cluster_name::{ClusterName, ClusterNames};
+use crate::command::confirmation::confirmed;
 use crate::command::connect::ClusterChoice;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
@@ -17,6 +18,7 @@ use dfs_core::id::NodeName;
 use dfs_transport::world::World;
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
@@ -90,6 +92,9 @@ enum ClusterVerb {
         /// Also delete the cluster directory with all data
         #[arg(long)]
         purge: bool,
+        /// With --purge: do not ask for confirmation on a terminal
+        #[arg(short, long, requires = "purge")]
+        yes: bool,
         #[command(flatten)]
         directory: DirectoryArgs,
     },
@@ -215,8 +220,14 @@ impl ClusterVerb {
                 directory.launcher(world)?.restart(node).await?;
                 note(format_args!("{node} is ready"));
             }
-            ClusterVerb::Down { purge, directory } => {
+            ClusterVerb::Down { purge, yes, directory } => {
                 let launcher = directory.launcher(world)?;
+                let (root, has_data) = (launcher.layout().root().display(), launcher.layout().record().exists());
+                let asks = purge && has_data && !yes && std::io::stdin().is_terminal();
+                if asks && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await?
+                {
+                    return Err(Failure::new(Exit::Failure, "nothing was stopped or deleted"));
+                }
                 let stopped = if purge { launcher.purge().await? } else { launcher.down().await? };
                 let nodes = count(stopped.len() as u64, "node", "nodes");
                 note(format_args!("stopped {nodes}; {}", what_is_left(launcher.layout().root(), purge)));

@@ -18,7 +18,7 @@ Examples:
   echo 'source <(dfs-cli completions zsh)' >> ~/.zshrc
   dfs-cli completions fish > ~/.config/fish/completions/dfs-cli.fish
 
-Names of clusters, and of files and directories in the cluster, are completed too.";
+Names of clusters, of nodes, and of files and directories in the cluster, are completed too.";
 
 const PROGRAM: &str = "dfs-cli";
 const VARIABLE: &str = "COMPLETE";

@@ -4,7 +4,7 @@ use super::lock;
 use super::reply::XattrValue;
 use super::tasks::KernelRequests;
 use crate::limit::REQUEST_BYTES_MAX;
-use crate::mount_point::STATUS_ATTRIBUTE;
+use crate::mount_point::{SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE};
 use crate::{AttributeRequest, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin};
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
@@ -374,6 +374,10 @@ impl Filesystem for KernelRequests {
         if name == STATUS_ATTRIBUTE && request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user) {
             return self
                 .serve(request, reply, async move |files| Ok(XattrValue { bytes: files.status().encode(), room }));
+        } else if name == SOURCE_ATTRIBUTE {
+            return self.serve(request, reply, async move |files| {
+                Ok(XattrValue { bytes: files.source().ok_or(Errno::NODATA)?.encode(), room })
+            });
         }
         let name = attribute_name(name);
         self.serve(request, reply, async move |files| {

@@ -33,6 +33,22 @@ fn ctrl_c_stores_open_files_and_unmounts() {
 }
 
 #[test]
+fn sync_does_not_delete_its_source_through_a_mount() {
+    needs!();
+    Mounted::shared().run(
+        r#"mkdir -p a/b; echo content >a/b/f; cd; ln -s mounted/a link
+        overlap() { fails 'overlap, because the cluster is mounted there' $DFS sync --delete "$@"; }
+        overlap dfs:$PREFIX/a/b mounted/a; overlap link/b dfs:$PREFIX/a; overlap dfs:$PREFIX/a link/new/deeper
+        overlap . dfs:$PREFIX/copy; $DFS sync . dfs:$PREFIX/copy --exclude /mounted/; $DFS sync link dfs:$PREFIX/ab
+        is content $DFS cat $PREFIX/a/b/f; is content $DFS cat $PREFIX/ab/b/f
+
+        mkdir 'a b'; touch 'a b/local'; trap "$DFS umount 'a b'" EXIT
+        is 'the files in a b are hidden until it is unmounted' eval "$DFS mount -d dfs:$PREFIX/a 'a b' --log log 2>&1"
+        overlap dfs:$PREFIX/a/b 'a b'"#,
+    );
+}
+
+#[test]
 fn the_helper_takes_options_from_fstab_and_bad_input_is_explained() {
     needs!();
     Mounted::shared().run(

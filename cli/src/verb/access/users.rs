@@ -8,6 +8,7 @@ use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
 use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
+use crate::verb::file::quota::file_limit;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
@@ -16,7 +17,11 @@ use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Home, Quota};
+use dfs_core::wire::metadata::{Home, LimitChange, Quota};
+
+/// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
+const BYTES_PER_FILE: u64 = 16 * 1024;
+const FILES_MIN: u64 = 10_000;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -127,8 +132,11 @@ struct AddArgs {
     /// Limit for the size of that directory, such as 100GiB
     #[arg(long, value_name = "SIZE")]
     quota: Option<ByteCount>,
+    /// Limit for its files and directories, such as 1M, or none [default: one per 16 KiB of --quota, at least 10k]
+    #[arg(long, value_name = "N", value_parser = file_limit)]
+    files: Option<LimitChange>,
     /// Give the user no directory and no rights
-    #[arg(long, conflicts_with_all = ["home", "quota"])]
+    #[arg(long, conflicts_with_all = ["home", "quota", "files"])]
     no_home: bool,
     /// Make no client file, because the user has a certificate
     #[arg(long, conflicts_with = "json")]
@@ -158,6 +166,16 @@ impl UsersArgs {
 }
 
 impl AddArgs {
+    /// Returns the quota of the home directory. A limit of bytes alone would let the user fill the metadata with empty files.
+    fn limits(&self) -> Quota {
+        let bytes = self.quota.map(|bytes| bytes.0);
+        let files = match self.files {
+            Some(LimitChange::Set(files)) => files,
+            Some(LimitChange::Keep) | None => bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN)),
+        };
+        Quota { bytes, files }
+    }
+
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let IssueArgs { name, file, cluster, .. } = &self.issue;
         let home = match &self.home {
@@ -173,11 +191,11 @@ impl AddArgs {
         }
         let prepared =
             if self.no_file { None } else { Some(file.prepare(world, cluster, client, Role::Client, name).await?) };
-        let quota = Quota { bytes: self.quota.map(|bytes| bytes.0), files: None };
+        let quota = self.limits();
         client.users().add(name, home.clone().map(|directory| Home { directory, quota })).await?;
-        match (home, self.quota) {
+        match (home, Some(quota).filter(|quota| *quota != Quota::default())) {
             (Some(home), Some(quota)) => {
-                note(format_args!("added {name}, with all rights on {home} and {quota} there"))
+                note(format_args!("added {name}, with all rights on {home}, and {quota} there"))
             }
             (Some(home), None) => note(format_args!("added {name}, with all rights on {home}")),
             (None, _) => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),

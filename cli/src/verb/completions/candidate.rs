@@ -1,4 +1,4 @@
-//! Finds the names with which a shell completes an argument: local paths, names in a cluster, and names of clusters.
+//! Finds the names with which a shell completes an argument: local paths, names in a cluster, and names of clusters and nodes.
 //!
 //! If the cluster does not respond, there are no candidates and no error.
 
@@ -9,6 +9,7 @@ use crate::command::runtime::run_with_client;
 use clap::{Arg, Command};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter};
 use dfs_client::{FileName, InodeId, NameBytes};
+use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::ListLevel;
 use std::any::TypeId;
@@ -34,6 +35,7 @@ enum Subject {
     /// The name or the path of a cluster.
     Cluster,
     ClusterName,
+    Node,
 }
 
 /// Adds completers to the arguments of a command and of all its subcommands.
@@ -56,6 +58,7 @@ impl Subject {
             ("why", true) => Some(Subject::Remote),
             _ if argument.get_long() == Some("cluster") => Some(Subject::Cluster),
             _ if value == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
+            _ if value == TypeId::of::<NodeName>() => Some(Subject::Node),
             _ => remote.iter().any(|remote| value == *remote).then_some(Subject::Remote),
         }
     }
@@ -80,6 +83,7 @@ impl ValueCompleter for Subject {
             }
             Subject::Cluster => beginning_with(typed, cluster_names()).chain(local()).collect(),
             Subject::ClusterName => beginning_with(typed, cluster_names()).collect(),
+            Subject::Node => beginning_with(typed, node_names()).collect(),
         }
     }
 }
@@ -92,13 +96,28 @@ fn cluster_names() -> impl Iterator<Item = String> {
     ClusterNames::of_user().into_iter().flat_map(|names| names.all()).map(|(name, _)| name.to_string())
 }
 
+/// Returns the cluster with this name, or else that of the command line.
+fn asked_cluster(name: Option<ClusterName>) -> ClusterArgs {
+    let cluster = name.map(|name| PathBuf::from(name.to_string())).or_else(|| typed_cluster(std::env::args_os()));
+    ClusterArgs { choice: ClusterChoice { cluster }, timeout: Some(TIMEOUT) }
+}
+
+fn node_names() -> impl Iterator<Item = String> {
+    let cluster = asked_cluster(None);
+    let nodes = run_with_client(|world| cluster.client(world), async |_, client| Ok(client.admin().nodes().await?));
+    let names = nodes.into_iter().flat_map(|nodes| {
+        let metadata = nodes.metadata.into_iter().map(|it| NodeName { role: Role::Metadata, id: it.address.node });
+        metadata.chain(nodes.storage.into_iter().map(|it| NodeName { role: Role::Storage, id: it.address.node }))
+    });
+    names.map(|name| name.to_string())
+}
+
 /// Returns the entries of one directory that begin like `typed`, up to one page of them.
 fn remote_names(typed: &OsStr) -> Vec<CompletionCandidate> {
     let typed = typed.as_bytes();
     let (cluster, prefix) = split_cluster(typed, |name| name.path().is_ok()).unwrap_or((None, typed));
     let before = &typed[..typed.len() - prefix.len()];
-    let cluster = cluster.map(|name| PathBuf::from(name.to_string())).or_else(|| typed_cluster(std::env::args_os()));
-    let cluster = ClusterArgs { choice: ClusterChoice { cluster }, timeout: Some(TIMEOUT) };
+    let cluster = asked_cluster(cluster);
     let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
     let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit };
     let page = run_with_client(

@@ -145,10 +145,14 @@ impl MountArgs {
             inode_cache_bytes: self.inode_cache,
             timeout,
         };
+        let hides_files = self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
         let mut mount = tokio::select! {
             mount = Mount::start(world, client.clone(), &self.directory, settings) => mount.map_err(|error| self.explain(error))?,
             () = interrupt.received() => return Err(Failure::interrupted()),
         };
+        if hides_files {
+            note(format_args!("the files in {} are hidden until it is unmounted", self.directory.display()));
+        }
         match log {
             Some(log) => {
                 let _ = (rustix::process::setsid(), std::env::set_current_dir("/"), rustix::stdio::dup2_stderr(log));

@@ -141,7 +141,7 @@ fn byte_limit(text: &str) -> Result<LimitChange, String> {
     Ok(LimitChange::Set(bytes.map(|bytes| bytes.0)))
 }
 
-fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
+pub fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
     if text == "none" {
         return Ok(LimitChange::Set(None));
     }

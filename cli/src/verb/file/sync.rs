@@ -8,6 +8,7 @@
 mod contents;
 mod entry;
 mod exclusion;
+mod overlap;
 mod plan;
 pub mod report;
 mod run;
@@ -38,7 +39,7 @@ Examples:
 
 TARGET gets what is in SOURCE, with or without a slash at the end of either. Files with the same size and modification time count as equal. Modification times, permissions, symbolic links, hard links and empty directories are kept. To resume, run the same command again.
 
---delete removes no excluded file, stops after the first error, and refuses a SOURCE without files. A directory replaces a file of its name; a file replaces a directory that has entries only with --delete. What is deleted or replaced in a cluster can be restored for a day; local files cannot. A mount counts as local, so do not sync it with its own cluster.
+--delete removes no excluded file, stops after the first error, and refuses a SOURCE without files. A directory replaces a file of its name; a file replaces a directory that has entries only with --delete. What is deleted or replaced in a cluster can be restored for a day; local files cannot.
 
 A pattern matches names at any depth, or from SOURCE on if it begins with /. It matches only directories if it ends with /. * and ? match within a name, and ** matches any number of directories.";
 

@@ -3,7 +3,6 @@
 //! Paths that fail are reported and the others continue, unless a cluster does not respond. After the first failure,
 //! `--delete` removes nothing more: a file that could not be copied may be the new name of one that would be deleted.
 
-use super::SyncOptions;
 use super::entry::{Entry, Node, Stamp, parent};
 use super::exclusion::Exclusions;
 use super::plan::{DirectoryStep, FileStep, Plan, Planner, Rules};
@@ -11,6 +10,7 @@ use super::report::{Journal, SyncAction, shown};
 use super::scan::{Role, Scan};
 use super::side::Side;
 use super::transfer::FileTransfers;
+use super::{SyncOptions, overlap};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::part_file::Kept;
@@ -34,6 +34,7 @@ pub async fn run(world: &World, sides: [&Side; 2], options: &SyncOptions, kept: 
     let [source, target] = sides;
     let exclusions = Exclusions::new(&options.exclude).map_err(|error| Failure::new(Exit::Usage, error))?;
     let (source_root, target_root) = find_roots(source, target).await?;
+    overlap::check(source, target, &exclusions)?;
     let scan_source = || Scan::new(source, Role::Source, Some(source_root), &exclusions);
     let may_delete = !options.delete || options.allow_empty || has_file(world, scan_source()).await?;
     let name = target.to_string();
@@ -53,13 +54,6 @@ async fn find_roots(source: &Side, target: &Side) -> Result<(Stamp, Option<Stamp
         let exit = if let Side::Local(_) = source { Exit::LocalFile } else { Exit::NotFound };
         return Err(Failure::new(exit, format_args!("no such directory: {source}")));
     };
-    if let (Side::Cluster(from), Side::Cluster(to)) = (source, target)
-        && source.shares_cluster_with(target)
-        && (from.prefix.starts_with(&to.prefix) || to.prefix.starts_with(&from.prefix))
-    {
-        return Err(Failure::new(Exit::Usage, format_args!("{source} and {target} overlap"))
-            .hint("choose directories of which neither contains the other"));
-    }
     // As in a download, a local directory that the user has made keeps its permissions. The root of a cluster has none.
     let is_fixed = match target {
         Side::Local(_) => found.is_some(),

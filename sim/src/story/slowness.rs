@@ -94,6 +94,8 @@ async fn full_datagrams(stage: &Stage<'_>) {
 }
 
 async fn starved_node(stage: &Stage<'_>) {
+    // The node sends one keep-alive per period. If that is lost, it is silent for so long that it is rightly replaced.
+    stage.lossless_link(Storage(1)).await;
     stage.starve(Storage(1), milliseconds(500)).await;
     stage.upload_many("up", 4, mib(4)).await;
     stage.expect_settled("up", 0).await;

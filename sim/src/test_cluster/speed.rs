@@ -20,6 +20,15 @@ impl TestCluster {
         Ok(())
     }
 
+    /// Gives a node or a user a fast link that loses no packets.
+    ///
+    /// # Errors
+    /// The node or user does not exist.
+    pub fn lossless_link(&self, node: NodeName) -> Verdict {
+        self.network.set_links_of(self.address_and_process(node)?.0, Some(Link::default()));
+        Ok(())
+    }
+
     /// Lets a node or a user run only for a tenth of each `period`, until its process ends.
     ///
     /// # Errors

@@ -143,7 +143,7 @@ pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
 /// Time for which readers keep the bytes that edits and merges have displaced, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
-/// Uploads wait while a directory with a quota keeps more displaced bytes than this, and than twice its quota. They cannot be
+/// The uploads of a user below a quota wait while it has displaced more bytes than this, and than twice that quota. They cannot be
 /// freed early, so this allows overwriting at 73 MiB/s.
 pub const DISPLACED_BYTES_ALLOWED: u64 = 64 << 30;
 /// Amount of freed displaced data that asks for a backup, so that its space returns before the next regular one. In bytes,
@@ -166,7 +166,9 @@ pub const JUDGED_LINKS_MAX: usize = 64;
 /// Number of grants and directories from which a request finds no more ways to the grants that one user has given to its caller.
 /// All administrators count as one user.
 pub const WAY_READS_PER_AUTHOR_MAX: usize = 4096;
-/// The same for the grants of all users together. Those of administrators are read in any case.
+/// Ways of up to this many levels are still found then, to the first [`WAY_READS_PER_AUTHOR_MAX`] grants of administrators.
+pub const SHORT_WAY_LEVELS_MAX: usize = 16;
+/// Like [`WAY_READS_PER_AUTHOR_MAX`] for the grants of all users together. Those of administrators are read in any case.
 pub const WAY_READS_MAX: usize = 8 * WAY_READS_PER_AUTHOR_MAX;
 /// Maximum number of items of the trash that a purge passes over because its caller may not purge them.
 pub const PURGE_PASSED_MAX: usize = 4096;
@@ -186,7 +188,9 @@ pub const FILE_LOCKS_MAX: usize = 2048;
 /// Maximum number of locked ranges and held files of one user, in all its sessions. Administrators have no limit.
 pub const USER_LOCKS_MAX: u64 = 256 * 1024;
 /// Number of claims for which the leader checks at once whether their users still have the rights.
-pub const CLAIMS_CHECKED_AT_ONCE: usize = 256;
+pub const CLAIMS_CHECKED_AT_ONCE: usize = 1024;
+/// Maximum number of claims that the leader lists at once for these checks.
+pub const CLAIMS_PER_PASS_MAX: usize = 2 * USER_LOCKS_MAX as usize;
 /// Maximum time for which the leader holds the request of a client that waits for a lock, in milliseconds.
 pub const LOCK_WAIT_MS: u64 = 2000;
 /// Maximum number of such requests that the leader holds at once. It replies to further ones at once.

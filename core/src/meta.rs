@@ -44,7 +44,7 @@ mod upkeep;
 mod tests;
 
 pub use access::Access;
-pub use access::lost_claim::{ClaimId, TakeClaims, claims_without_rights};
+pub use access::lost_claim::{ClaimPass, TakeClaims};
 pub use blob::allocation::{Allocation, PlaceGroup, PlacementNeed};
 pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};

@@ -13,8 +13,8 @@ use dfs_core::wire::chunk::{
     WriteTrailer,
 };
 use dfs_core::wire::metadata::{
-    AbortUpload, AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport, LocateGroups,
-    UploadTarget, UploadedBytes,
+    AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport, LocateGroups, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -135,11 +135,6 @@ impl ChunkWriter {
         let page = self.peer.call(&self.metadata, &locate).await.expect("its location");
         let (chunk, epoch) = (self.write_request(0, 1).chunk(), self.placement.epoch);
         ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token: page.tokens[0] }
-    }
-
-    /// Gives the upload up.
-    pub async fn abort(&self) {
-        assert_eq!(self.peer.call(&self.metadata, &AbortUpload { blob: self.blob, nonce: None }).await, Ok(true));
     }
 
     /// Sends a request to read a chunk. The data can then be received from the returned exchange.

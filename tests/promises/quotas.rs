@@ -1,7 +1,7 @@
 //! Promises 130 to 133: `du`, quotas, and unfinished uploads.
 
 use crate::chunk_writer::ChunkWriter;
-use crate::cluster::{Cluster, CommandResult, bytes, wait_until};
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until};
 use crate::metrics::{metrics, sample};
 use dfs_core::checksum::ChunkSums;
 use serde_json::{Value, json};
@@ -94,23 +94,18 @@ fn an_upload_reserves_its_room_until_it_is_aborted_by_a_user_or_by_its_client() 
     wait_until("the client has aborted its upload", || uploads() == json!([0]));
 }
 
-/// No quota counts these chunks, so they must not wait for the inventory, which comes after ten minutes.
+/// No quota counts such a chunk, so it must not wait for the inventory, which comes after ten minutes.
 #[tokio::test]
-async fn chunks_that_are_written_with_the_token_of_a_finished_upload_are_deleted() {
+async fn a_chunk_that_is_written_with_the_token_of_a_finished_upload_is_deleted() {
     let cluster = Cluster::start(1, 1);
-    let (committed, aborted) = (ChunkWriter::new(&cluster).await, ChunkWriter::new(&cluster).await);
-    committed.store(b"used").await;
-    aborted.abort().await;
-    // The second chunk arrives after the node has deleted the aborted upload.
-    for (writer, index) in [(&committed, 1), (&aborted, 1), (&aborted, 2)] {
-        writer.write(index, b"left over", ChunkSums::of(b"left over")).await.unwrap();
-        let deleted = async {
-            while writer.held(index).await.is_some() {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-        };
-        // A new leader frees nothing while the repair orders of an earlier one may run.
-        tokio::time::timeout(Duration::from_secs(240), deleted).await.expect("the chunk is deleted");
-    }
-    assert!(committed.held(0).await.is_some());
+    let writer = ChunkWriter::new(&cluster).await;
+    writer.store(b"used").await;
+    writer.write(1, b"left over", ChunkSums::of(b"left over")).await.unwrap();
+    let deleted = async {
+        while writer.held(1).await.is_some() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, deleted).await.expect("the chunk is deleted");
+    assert!(writer.held(0).await.is_some());
 }

@@ -10,7 +10,7 @@ use crate::runtime::seat::Seat;
 use dfs_core::id::{InodeId, SessionId};
 use dfs_core::lease::{CHECK_INTERVAL, LeaseTable};
 use dfs_core::limit::LOCK_WAITERS_MAX;
-use dfs_core::meta::{self, Caller, ClaimId};
+use dfs_core::meta::{self, Caller, ClaimPass};
 use dfs_core::position::LeadershipId;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Decision, EndSession};
@@ -167,20 +167,20 @@ impl SessionState {
 }
 
 async fn check_regularly(arguments: SessionArguments) {
-    let mut checked_claim = None;
+    let mut pass = ClaimPass::default();
     loop {
         sleep(CHECK_INTERVAL).await;
         if arguments.raft.is_leader()
             && arguments.raft.check_history().is_ok()
-            && let Err(refusal) = check(&arguments, &mut checked_claim).await
+            && let Err(refusal) = check(&arguments, &mut pass).await
         {
             tracing::debug!(%refusal, "the sessions were not checked");
         }
     }
 }
 
-/// Ends the expired sessions, and checks the rights for the claims that follow `checked_claim`.
-async fn check(arguments: &SessionArguments, checked_claim: &mut Option<ClaimId>) -> Result<(), Refusal> {
+/// Ends the expired sessions, and checks the rights for the next claims.
+async fn check(arguments: &SessionArguments, pass: &mut ClaimPass) -> Result<(), Refusal> {
     let SessionArguments { raft, handle, events, .. } = arguments;
     if raft.read_local(|view| meta::counters(view)).await?.sessions == 0 {
         return Ok(());
@@ -191,13 +191,13 @@ async fn check(arguments: &SessionArguments, checked_claim: &mut Option<ClaimId>
     for session in handle.seat.ask(message, Instant::now() + CHECK_INTERVAL).await? {
         handle.end(raft, events, session, &Caller::Cluster).await?;
     }
-    let after = *checked_claim;
-    let (forbidden, next) = raft.read_local(move |view| meta::claims_without_rights(view, after)).await?;
+    let mut running = std::mem::take(pass);
+    let forbidden;
+    (forbidden, *pass) = raft.read_local(move |view| running.advance(view).map(|found| (found, running))).await?;
     if !forbidden.claims.is_empty() {
         tracing::info!(claims = forbidden.claims.len(), "taking locks from users who have lost their rights");
         raft.write(forbidden).await?;
         handle.wake(None);
     }
-    *checked_claim = next;
     Ok(())
 }

@@ -77,11 +77,7 @@ impl Recount {
                 TrashItem::Version(id) => {
                     tables.old_versions.get(&id).map_or(0, |old| old.version.totals().stored_bytes)
                 }
-                // Which blobs its file used then is no longer known.
-                TrashItem::Change(_) => {
-                    self.charge(&record.marked, record.stored_bytes, |charges| &mut charges.displaced);
-                    continue;
-                }
+                TrashItem::Change(_) => 0,
             };
             match key.retention {
                 Retention::Grace | Retention::Brief => self.charge(&record.marked, bytes, |charges| &mut charges.trash),
@@ -98,8 +94,13 @@ impl Recount {
             let BlobState::Open(open) = &blob.state else { continue };
             let (chunk, full) = (u64::from(blob.chunk_size.bytes()), open.reported - u64::from(open.short.is_some()));
             let reported = full * chunk + open.short.map_or(0, |short| u64::from(short.length));
-            self.charge(&upload.marked, reported.max(upload.size_hint.unwrap_or(0)), |charges| &mut charges.reserved);
-            let unreported = (u64::from(open.groups * CHUNKS_PER_GROUP) - open.reported) * chunk;
+            // Storage nodes may have reported chunks since the upload was charged. Each chunk counts somewhere.
+            let (announced, placed) =
+                (upload.size_hint.unwrap_or(0), u64::from(open.groups * CHUNKS_PER_GROUP) * chunk);
+            let reserved = upload.charge.reserved_bytes.clamp(announced, reported.max(announced));
+            self.charge(&upload.marked, reserved, |charges| &mut charges.reserved);
+            let uncovered = placed.saturating_sub(reserved.next_multiple_of(chunk).min(open.reported * chunk));
+            let unreported = upload.charge.unreported_bytes.clamp(uncovered, placed);
             if unreported > 0 {
                 *self.unreported.entry(upload.user.clone()).or_default() += unreported;
             }

@@ -6,7 +6,7 @@
 use super::Access;
 use super::lock::needed_for;
 use crate::id::{InodeId, SessionId};
-use crate::limit::CLAIMS_CHECKED_AT_ONCE;
+use crate::limit::{CLAIMS_CHECKED_AT_ONCE, CLAIMS_PER_PASS_MAX};
 use crate::meta::inode::requester::Requester;
 use crate::meta::session::claim;
 use crate::meta::state::{CLAIMED_BY, CLAIMS, SESSIONS, Transaction};
@@ -15,7 +15,7 @@ use crate::model::{Lock, Right};
 use serde::{Deserialize, Serialize};
 
 /// A session, and a file that it claims.
-pub type ClaimId = (SessionId, InodeId);
+type ClaimId = (SessionId, InodeId);
 
 /// Takes those of these claims away whose users lack the rights when the entry is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,20 +24,30 @@ pub struct TakeClaims {
     pub claims: Vec<ClaimId>,
 }
 
-/// Checks the claims that follow `after`. Returns those without rights, and where to continue unless all were checked.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn claims_without_rights(
-    view: &dyn StateReader,
-    after: Option<ClaimId>,
-) -> Result<(TakeClaims, Option<ClaimId>), StateError> {
-    let page = CLAIMED_BY.range(..).after_key(after).keys(view, CLAIMS_CHECKED_AT_ONCE)?;
-    let mut claims = Vec::new();
-    for claim in &page {
-        claims.extend(forbidden_locks(view, *claim)?.map(|_| *claim));
+/// One pass through the claims. It checks those that existed at its start, so new ones cannot keep it from ending.
+#[derive(Debug, Default)]
+pub struct ClaimPass {
+    unchecked: Vec<ClaimId>,
+    /// The last claim of this pass, if there are more than one pass takes.
+    last: Option<ClaimId>,
+}
+
+impl ClaimPass {
+    /// Checks the next claims, and returns those without rights. Begins another pass if this one is over.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn advance(&mut self, view: &dyn StateReader) -> Result<TakeClaims, StateError> {
+        if self.unchecked.is_empty() {
+            self.unchecked = CLAIMED_BY.range(..).after_key(self.last).keys(view, CLAIMS_PER_PASS_MAX)?;
+            self.last = self.unchecked.last().copied().filter(|_| self.unchecked.len() == CLAIMS_PER_PASS_MAX);
+        }
+        let mut claims = Vec::new();
+        for claim in self.unchecked.split_off(self.unchecked.len().saturating_sub(CLAIMS_CHECKED_AT_ONCE)) {
+            claims.extend(forbidden_locks(view, claim)?.map(|_| claim));
+        }
+        Ok(TakeClaims { claims })
     }
-    Ok((TakeClaims { claims }, page.last().copied().filter(|_| page.len() == CLAIMS_CHECKED_AT_ONCE)))
 }
 
 pub fn take(tx: &mut Transaction<'_>, command: &TakeClaims) -> Result<(), MetadataError> {

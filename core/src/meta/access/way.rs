@@ -2,7 +2,7 @@
 
 use super::Access;
 use crate::id::InodeId;
-use crate::limit::{WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
+use crate::limit::{DEPTH_MAX, SHORT_WAY_LEVELS_MAX, WAY_READS_MAX, WAY_READS_PER_AUTHOR_MAX};
 use crate::meta::inode::{grants, inodes};
 use crate::meta::record::Link;
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -39,15 +39,20 @@ impl Ways {
         prefixes
     }
 
-    /// Adds the way to a directory. Returns the number of directories that were read.
-    fn add(&mut self, view: &dyn StateReader, mut directory: InodeId) -> Result<usize, StateError> {
-        let known = self.links.len();
+    /// Adds the way to a directory, unless it has more than `levels_max` new ones. Returns the number of those that were read.
+    fn add(&mut self, view: &dyn StateReader, mut directory: InodeId, levels_max: usize) -> Result<usize, StateError> {
+        let mut way = Vec::new();
         while !self.contains(directory)
             && let Some(link) = inodes::referred(view, directory)?.first_link()
         {
-            self.links.insert(std::mem::replace(&mut directory, link.directory), link.clone());
+            if way.len() == levels_max {
+                return Ok(levels_max);
+            }
+            way.push((std::mem::replace(&mut directory, link.directory), link.clone()));
         }
-        Ok(self.links.len() - known)
+        let reads = way.len();
+        self.links.extend(way);
+        Ok(reads)
     }
 
     fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
@@ -69,20 +74,25 @@ impl Access<'_> {
     pub(super) fn ways(&self) -> Result<Ways, StateError> {
         let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
         let groups = groups.map(|group| Principal::Group(group.to_owned()));
-        let (mut ways, mut all_reads, mut reads_of) = (Ways::default(), 0, BTreeMap::<String, usize>::new());
+        let (mut ways, mut all_reads, mut read_for) = (Ways::default(), 0, BTreeMap::<String, (usize, usize)>::new());
         for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups) {
             let mut granted = grants::by_author(&principal, None);
             while let Some(((_, author, directory), rights)) = granted.next(self.view)?
                 && (author.is_empty() || all_reads < WAY_READS_MAX)
             {
-                let own_reads = reads_of.entry(author.clone()).or_default();
-                if *own_reads >= WAY_READS_PER_AUTHOR_MAX {
+                let (own_grants, own_reads) = read_for.entry(author.clone()).or_default();
+                let levels_max = if *own_reads < WAY_READS_PER_AUTHOR_MAX {
+                    DEPTH_MAX
+                } else if author.is_empty() && *own_grants < WAY_READS_PER_AUTHOR_MAX {
+                    // A user may have moved the directories of the earlier grants far down.
+                    SHORT_WAY_LEVELS_MAX
+                } else {
                     granted = grants::by_author(&principal, Some(author));
                     continue;
-                }
+                };
                 ways.listable.extend(rights.has(Right::List).then_some(directory));
-                let reads = 1 + ways.add(self.view, directory)?;
-                *own_reads += reads;
+                let reads = 1 + ways.add(self.view, directory, levels_max)?;
+                (*own_grants, *own_reads) = (*own_grants + 1, *own_reads + reads);
                 all_reads += reads;
             }
         }

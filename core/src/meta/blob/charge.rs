@@ -1,6 +1,7 @@
 //! Writes the records of open uploads, and charges them: to their marked directories, and to their user.
 //!
-//! An upload reserves its room when it is opened. Otherwise a thousand uploads would pass the same check at once.
+//! An upload reserves its room when it is opened. Otherwise a thousand uploads would pass the same check at once. Only requests of
+//! its client change the charges, because these can be refused. Chunks that storage nodes report in between still count for its user.
 
 use crate::id::UploadNonce;
 use crate::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
@@ -21,8 +22,8 @@ pub fn put(
     let chunk_bytes = u64::from(chunk_size.bytes());
     let lacking = open.short.map_or(0, |short| chunk_bytes.saturating_sub(short.length.into()));
     let reported_bytes = open.reported.saturating_mul(chunk_bytes).saturating_sub(lacking);
-    let placed = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP);
     upload.charge.reserved_bytes = reported_bytes.max(upload.size_hint.unwrap_or(0));
+    let placed = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP);
     upload.charge.unreported_bytes = placed.saturating_sub(open.reported) * chunk_bytes;
     tx.usage.charge(&upload.marked, reservation(&upload));
     tx.usage.credit = upload.charge.credit;
@@ -40,7 +41,7 @@ pub fn take(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<UploadRecord
     Ok(upload)
 }
 
-/// Charges an upload again, after its blob has got groups or reports.
+/// Charges an upload again, after a request of its client.
 pub fn update(tx: &mut Transaction<'_>, open: &OpenBlob, chunk_size: ChunkSize) -> Result<(), StateError> {
     let upload = take(tx, open.nonce)?;
     put(tx, upload, open, chunk_size)

@@ -7,14 +7,13 @@
 //! Copies in too few failure domains are recorded too, because a host may have joined since they were written. The commit
 //! does not accept them.
 
-use super::charge;
 use super::generation::StoreGenerations;
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, ChunkIndex, Epoch, Incarnation, NodeId};
 use crate::limit::{REPORT_GROUPS_MAX, REPORTS_PER_HEARTBEAT_MAX};
 use crate::mask::ChunkMask;
 use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChunk};
-use crate::meta::state::{BLOBS, GROUPS, QuotaAllowance, Transaction};
+use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{ChunkReport, GroupReport, LateReport};
 use crate::refusal::Refusal;
@@ -197,8 +196,6 @@ pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result
         return Err(Refusal::Malformed.into());
     }
     tx.reporter(*reporter, *incarnation)?;
-    // The chunks are stored already. Their upload is refused at its next request.
-    tx.usage.allowance = QuotaAllowance::Unlimited;
     reports.iter().try_for_each(|report| take_late(tx, *reporter, report))
 }
 
@@ -225,8 +222,7 @@ fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) ->
     };
     if taken.is_ok() {
         tx.put_group(report.chunk.blob.number, report.chunk.index.group(), &group, record.copies())?;
-        if let BlobState::Open(open) = &record.state {
-            charge::update(tx, open, record.chunk_size)?;
+        if let BlobState::Open(_) = &record.state {
             note_spread(tx, &group, record.copies())?;
             tx.put(BLOBS, report.chunk.blob.number, &record);
         }

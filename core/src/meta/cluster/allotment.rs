@@ -11,6 +11,9 @@ pub fn of_caller(tx: &Transaction<'_>, resource: Resource) -> Result<u64, StateE
 
 /// Changes how much a user has.
 pub fn add(tx: &mut Transaction<'_>, user: &str, resource: Resource, difference: i64) -> Result<(), StateError> {
+    if difference == 0 {
+        return Ok(());
+    }
     let key = (user.to_owned(), resource);
     match ALLOTMENTS.get(&tx.state, key.clone())?.unwrap_or(0).saturating_add_signed(difference) {
         0 => tx.delete(ALLOTMENTS, key),

@@ -5,7 +5,7 @@ use crate::id::InodeId;
 use crate::meta::blob::allocation::{self, Allocation, PlaceGroup};
 use crate::meta::blob::charge;
 use crate::meta::inode::{inodes, mark, quota};
-use crate::meta::record::{Amount, InodePlace, MarkedDirectories, UploadRecord};
+use crate::meta::record::{Amount, InodePlace, MarkedDirectories};
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::meta::tree::path;
@@ -63,12 +63,7 @@ pub fn place_group(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<All
     let allocation = allocation::allocate(tx, request)?;
     if is_new {
         quota::settle(tx)?;
-        // Storage nodes may have reported chunks that the quota has no room for.
-        let UploadRecord { marked, charge, size_hint, .. } = upload::read(&tx.state, request.blob)?.upload;
-        if Some(charge.reserved_bytes) != size_hint {
-            quota::check_reservation(&tx.state, &marked, charge)?;
-        }
-        quota::check_trash(&tx.state, &marked)?;
+        quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked)?;
         charge::check_unreported(tx)?;
     }
     Ok(allocation)

@@ -27,7 +27,7 @@ use crate::refusal::Refusal;
 /// Executes a commit. If it is refused, its upload can be used for another one.
 pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
-    tx.usage.has_upload = commit.upload.is_some();
+    tx.usage.is_commit = true;
     let blob = match &commit.upload {
         None => None,
         Some(CheckedUpload::Small(small)) => Some((small.blob.number, small_file::store(tx, small)?)),
@@ -41,7 +41,7 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
         }
     };
     let content = NewContent::new(tx, commit, blob)?;
-    match &commit.target {
+    let committed = match &commit.target {
         CommitTarget::Inode(id) => {
             let (id, name, record) = path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(*id))?;
             check_expected(commit.expect, Some((id, &record)))?;
@@ -62,7 +62,11 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
                 _ => create(tx, content, new, directory, Some(NewName { path, replaced: present.map(|(id, _)| id) })),
             }
         }
+    }?;
+    if commit.upload.is_some() {
+        quota::check_displaced(tx, committed.file.inode)?;
     }
+    Ok(committed)
 }
 
 /// Fails unless the mode, the target, the base and the expectation fit together.

@@ -2,12 +2,13 @@
 //!
 //! The cost depends only on the extents that the commit adds and overwrites.
 
-use super::{extent, inodes, mark, trash};
+use super::{extent, trash};
 use crate::id::{BlobNumber, CommitNumber};
 use crate::limit::{COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
 use crate::meta::blob::uses;
+use crate::meta::cluster::allotment;
 use crate::meta::record::{
-    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Retention, TrashItem,
+    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Resource, Retention, TrashItem,
     TrashRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::{BLOBS, CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction};
@@ -130,14 +131,12 @@ impl ExtentEditor {
         let unused_bytes = self.write_shares(tx, wanted)?;
         if let Some(before) = self.before {
             let id = ChangeId { inode: self.version.inode, before, commit: Reverse(self.commit) };
-            let mut item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
-            if unused_bytes > 0 {
-                item.marked = mark::of_inode(&tx.state, id.inode, &inodes::referred(&tx.state, id.inode)?)?;
-                item.stored_bytes = unused_bytes;
-            }
+            let item = TrashRecord::new(TrashItem::Change(id), MarkedDirectories::default());
             let trash = trash::add(tx, Retention::Brief, &item);
             let ranges = self.displaced_in.into_iter().collect();
-            tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash });
+            let user = tx.request.user.clone();
+            allotment::add(tx, &user, Resource::DisplacedBytes, unused_bytes.cast_signed())?;
+            tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes });
         }
         Ok(EditedLayout { layout: VersionLayout::Extents(self.totals), crowded })
     }

@@ -5,7 +5,8 @@
 
 use crate::id::{BlobNumber, CommitNumber};
 use crate::meta::blob::uses;
-use crate::meta::record::{BlobShare, ChangeId, VersionId, VersionLayout, VersionRecord};
+use crate::meta::cluster::allotment;
+use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
 use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction};
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use std::ops::RangeInclusive;
@@ -55,6 +56,7 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, room: &mut usize) -
         }
         change.ranges.pop();
     }
+    allotment::add(tx, &change.user, Resource::DisplacedBytes, -change.unused_bytes.cast_signed())?;
     tx.delete(CHANGES, id);
     Ok(true)
 }

@@ -4,33 +4,40 @@
 //! usage always works.
 
 use super::usage::{self, QuotaUsage};
-use super::{description, inodes};
+use super::{description, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::DISPLACED_BYTES_ALLOWED;
-use crate::meta::record::{Amount, Charges, MarkedDirectories, UploadCharge, saturated};
+use crate::meta::cluster::allotment;
+use crate::meta::record::{Amount, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
+use std::collections::BTreeMap;
 
 /// Uploads wait while a directory has more than this many times its quota of bytes in the trash, and in held files.
 const TRASH_QUOTAS_MAX: i128 = 2;
 
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    // An upload may have been admitted elsewhere, or long ago.
-    let discards = tx.usage.charges.iter().filter(|(_, added)| tx.usage.has_upload && added.trash_bytes() > 0);
-    check_trash(&tx.state, &MarkedDirectories(discards.map(|(directory, _)| *directory).collect()))?;
+    let discarded: BTreeMap<InodeId, i128> =
+        tx.usage.charges.iter().map(|(directory, added)| (*directory, (added.trash + added.purged).bytes)).collect();
     let changed = usage::write(tx)?;
     for (directory, change) in changed.into_iter().filter(|_| tx.usage.allowance != QuotaAllowance::Unlimited) {
-        let (quota, after) = (QUOTAS.referred(&tx.state, directory)?, QuotaUsage::read(&tx.state, directory)?);
+        let (quota, charges) = (QUOTAS.referred(&tx.state, directory)?, usage::charges(&tx.state, directory)?);
+        let after = QuotaUsage::of(usage::of_tree(&tx.state, directory)?, charges);
         let before = QuotaUsage { used: after.used - change.used, reserved: after.reserved - change.reserved };
         let within = |quota| check(&tx.state, (directory, quota), before, change, tx.usage.credit);
         let doubled = Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota };
         // A refusal has the real limit.
         if tx.usage.allowance == QuotaAllowance::Limit || within(doubled).is_err() {
             within(quota)?;
+        }
+        // A copy needs no admission, and an upload may have been admitted elsewhere.
+        let discarded = discarded.get(&directory).copied().unwrap_or(0);
+        if tx.usage.is_commit && change.used.bytes + discarded > 0 {
+            check_discarded(quota, charges.discarded_bytes() - discarded)?;
         }
     }
     Ok(())
@@ -50,38 +57,31 @@ pub fn check_room(
     Ok(())
 }
 
-/// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve again what it has reserved.
-pub fn check_reservation(
-    view: &dyn StateReader,
-    marked: &MarkedDirectories,
-    charge: UploadCharge,
-) -> Result<(), MetadataError> {
-    let own =
-        QuotaUsage { used: Amount::default(), reserved: Amount { bytes: charge.reserved_bytes.into(), files: 0 } };
+/// Fails with [`Refusal::TrashFull`] if uploads to these directories have to wait.
+pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<(), MetadataError> {
     for (directory, quota) in of_marked(view, marked)? {
-        let all = QuotaUsage::read(view, directory)?;
-        check(
-            view,
-            (directory, quota),
-            QuotaUsage { reserved: all.reserved - own.reserved, ..all },
-            own,
-            charge.credit,
-        )?;
+        check_discarded(quota, usage::charges(view, directory)?.discarded_bytes())?;
     }
     Ok(())
 }
 
-/// Fails with [`Refusal::TrashFull`] if uploads to these directories have to wait.
-pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<(), MetadataError> {
-    for (directory, quota) in of_marked(view, marked)? {
-        let Some(limit) = quota.bytes.map(|limit| TRASH_QUOTAS_MAX * i128::from(limit)) else { continue };
-        // Held files count against the quota too. But replacing a file needs no room, and the old one can be held in turn.
-        let Charges { held, trash, purged, displaced, .. } = usage::charges(view, directory)?;
-        if (held + trash + purged).bytes > limit || displaced.bytes > limit.max(DISPLACED_BYTES_ALLOWED.into()) {
-            return Err(Refusal::TrashFull.into());
-        }
+/// Fails with [`Refusal::TrashFull`] if the caller has overwritten too much in place to upload to this file.
+///
+/// These bytes count for their user, and not for a directory, because one that copies them back and forth could block others.
+pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), MetadataError> {
+    let bytes = if tx.request.is_privileged { 0 } else { allotment::of_caller(tx, Resource::DisplacedBytes)? };
+    if bytes > DISPLACED_BYTES_ALLOWED {
+        let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
+        of_marked(&tx.state, &marked)?.into_iter().try_for_each(|(_, quota)| check_discarded(quota, bytes.into()))?;
     }
     Ok(())
+}
+
+/// Held files are discarded too, although they count against the quota. Replacing a file needs no room, and the old one can be
+/// held in turn.
+fn check_discarded(quota: Quota, bytes: i128) -> Result<(), Refusal> {
+    let is_full = quota.bytes.is_some_and(|limit| bytes > TRASH_QUOTAS_MAX * i128::from(limit));
+    if is_full { Err(Refusal::TrashFull) } else { Ok(()) }
 }
 
 /// Returns those of the directories that have a quota, with their limits.

@@ -3,7 +3,7 @@
 
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
-use crate::meta::record::{Amount, Charges, Retention, TrashItem, TrashKey, TrashRecord};
+use crate::meta::record::{Amount, Charges, Retention, TrashKey, TrashRecord};
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::time::ClusterTime;
@@ -25,7 +25,7 @@ pub fn put(tx: &mut Transaction<'_>, key: TrashKey, record: &TrashRecord) {
     tx.put(TRASH, key, record);
     record.listed_as(key).into_iter().for_each(|name| tx.put(REMOVED, name, &key.at));
     tx.usage.charge(&record.marked, charges(key, record));
-    if can_purge(key, record) {
+    if can_purge(key) {
         record.marked.0.iter().for_each(|directory| tx.put(TRASH_BELOW, (*directory, key.number), &key));
     }
 }
@@ -36,7 +36,7 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
     tx.delete(TRASH, key);
     record.listed_as(key).into_iter().for_each(|name| tx.delete(REMOVED, name));
     tx.usage.charge(&record.marked, -charges(key, &record));
-    if can_purge(key, &record) {
+    if can_purge(key) {
         record.marked.0.iter().for_each(|directory| tx.delete(TRASH_BELOW, (*directory, key.number)));
     }
     Ok(record)
@@ -52,19 +52,14 @@ pub fn set_bytes(tx: &mut Transaction<'_>, key: TrashKey, stored_bytes: u64) -> 
     Ok(())
 }
 
-/// The changes of a file must expire in order, so none can be purged.
-fn can_purge(key: TrashKey, record: &TrashRecord) -> bool {
-    matches!(key.retention, Retention::Grace | Retention::Brief) && !matches!(record.item, TrashItem::Change(_))
+fn can_purge(key: TrashKey) -> bool {
+    matches!(key.retention, Retention::Grace | Retention::Brief)
 }
 
 /// Returns what an item charges to each of its marked directories.
 fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
     let (amount, none) = (Amount::file(record.stored_bytes), Charges::default());
-    match record.item {
-        TrashItem::Change(_) => Charges { displaced: amount, ..none },
-        _ if can_purge(key, record) => Charges { trash: amount, ..none },
-        _ => Charges { purged: amount, ..none },
-    }
+    if can_purge(key) { Charges { trash: amount, ..none } } else { Charges { purged: amount, ..none } }
 }
 
 /// The time for which the trash keeps its items, and the current time.

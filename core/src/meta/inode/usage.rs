@@ -27,8 +27,12 @@ pub struct QuotaUsage {
 impl QuotaUsage {
     /// Reads the usage of a directory.
     pub fn read(view: &dyn StateReader, directory: InodeId) -> Result<QuotaUsage, StateError> {
-        let Charges { held, reserved, .. } = charges(view, directory)?;
-        Ok(QuotaUsage { used: of_tree(view, directory)?.amount() + held, reserved })
+        Ok(QuotaUsage::of(of_tree(view, directory)?, charges(view, directory)?))
+    }
+
+    /// Returns the usage of a directory with these sums.
+    pub fn of(tree: TreeUsage, Charges { held, reserved, .. }: Charges) -> QuotaUsage {
+        QuotaUsage { used: tree.amount() + held, reserved }
     }
 }
 

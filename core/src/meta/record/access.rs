@@ -50,6 +50,8 @@ pub enum Resource {
     UnreportedBytes,
     /// The bytes of the large results that are kept for retries.
     LargeResultBytes,
+    /// The bytes that its changes in place keep for readers.
+    DisplacedBytes,
 }
 
 impl Key for Resource {
@@ -58,7 +60,9 @@ impl Key for Resource {
     }
 
     fn read(key: &mut &[u8]) -> Option<Resource> {
-        use Resource::{InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes};
-        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes].get(u32::read(key)? as usize).copied()
+        use Resource::{DisplacedBytes, InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes};
+        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes]
+            .get(u32::read(key)? as usize)
+            .copied()
     }
 }

@@ -53,6 +53,10 @@ pub struct ChangeRecord {
     pub ranges: Vec<u64>,
     /// The item of the trash with which it is removed.
     pub trash: TrashKey,
+    /// The user who has made the change.
+    pub user: String,
+    /// The size of the blobs that the file has stopped using with it, in bytes. They count for that user until it expires.
+    pub unused_bytes: u64,
 }
 
 impl ExtentRecord {

@@ -45,7 +45,7 @@ pub struct TrashRecord {
     pub item: TrashItem,
     /// Where it was; absent if it never had a name, or was only displaced by an edit or a merge.
     pub origin: Option<TrashOrigin>,
-    /// The marked directories that were above it. Empty for a [`TrashItem::Change`] that keeps no further blob.
+    /// The marked directories that were above it. Empty for a [`TrashItem::Change`], which belongs to its file.
     pub marked: MarkedDirectories,
     /// The stored bytes that are freed with it, and are charged to these directories until then.
     pub stored_bytes: u64,

@@ -47,8 +47,6 @@ pub struct Charges {
     pub trash: Amount,
     /// The items of the trash that are purged, and not freed yet.
     pub purged: Amount,
-    /// The changes in place that keep blobs for readers, which their files no longer use.
-    pub displaced: Amount,
 }
 
 /// The charges of a marked directory. It is stored only if there are any, and can outlast the directory.
@@ -60,7 +58,7 @@ pub struct ChargeRecord {
     pub first_trash: u64,
 }
 
-/// What an open upload has charged.
+/// What an open upload has charged at the last request of its client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadCharge {
     /// The larger of its announced and its reported bytes. It reserves these and one file.
@@ -108,7 +106,7 @@ macro_rules! arithmetic {
 arithmetic! {
     TreeUsage { files, directories, marked, linked, bytes, stored_bytes }
     Amount { bytes, files }
-    Charges { reserved, held, trash, purged, displaced }
+    Charges { reserved, held, trash, purged }
 }
 
 impl TreeUsage {
@@ -123,9 +121,9 @@ impl TreeUsage {
 }
 
 impl Charges {
-    /// Returns the bytes of all items of the trash.
-    pub fn trash_bytes(&self) -> i128 {
-        (self.trash + self.purged + self.displaced).bytes
+    /// Returns the bytes of the files and versions that have no name.
+    pub fn discarded_bytes(&self) -> i128 {
+        (self.held + self.trash + self.purged).bytes
     }
 }
 

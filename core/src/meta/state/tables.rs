@@ -177,8 +177,8 @@ macro_rules! versions {
 // Records that check their fields, or read older versions, have their version next to that code.
 versions! {
     BlobShare: 1;
-    ChangeRecord: 1;
-    ChargeRecord: 2;
+    ChangeRecord: 2;
+    ChargeRecord: 1;
     ClusterRecord: 1;
     ClusterTime: 1;
     Counters: 3;

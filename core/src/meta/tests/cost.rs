@@ -79,3 +79,11 @@ fn links_cost_the_same_however_many_a_file_has() {
     costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.link(file, &name(number)).unwrap()));
     costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.remove(&name(number))));
 }
+
+#[test]
+fn creating_parents_takes_a_few_reads_for_each() {
+    let mut machine = Machine::with_nodes(0);
+    machine.state.gets.set(0);
+    machine.make_directory(1, &format!("d{}", "/d".repeat(499))).unwrap();
+    assert!(machine.state.gets.get() < 20 * 500, "{:?}", machine.state.gets);
+}

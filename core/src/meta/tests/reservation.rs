@@ -53,7 +53,7 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
     let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
     let late = RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports };
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(late) }).unwrap();
-    assert_eq!(reserved(&machine, "q").0, 3 * i128::from(CHUNK));
+    assert_eq!(reserved(&machine, "q").0, 2 * i128::from(CHUNK), "the quota has not admitted it");
     excess(next_group(&mut machine, 2, 0));
 }
 
@@ -136,4 +136,23 @@ fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     as_user(&mut machine, "bob", open(3)).unwrap();
     as_user(&mut machine, "eve", AbortUpload { blob, nonce: None }.into()).unwrap();
     as_user(&mut machine, "eve", open(2)).unwrap();
+}
+
+#[test]
+fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_neighbours() {
+    let mut machine = Machine::with_quota(bytes(3 * BYTES));
+    machine.set_quota("q/mallory", bytes(100));
+    machine.grant("q/mallory", Principal::User("mallory".to_owned()), "write").unwrap();
+    machine.user = "mallory";
+    let blob = machine.open(1, "q/mallory/a");
+    machine.user = ADMIN;
+    for index in [0, 3, 6, 9] {
+        let (chunk, checksum) = (chunk_id(blob, ChunkIndex(index)), checksum(index, 0));
+        let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
+        machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports }).unwrap();
+    }
+    let key = ("mallory".to_owned(), inspect::Resource::UnreportedBytes);
+    assert_eq!(ALLOTMENTS.get(&machine.state, key).unwrap(), Some(16 * BYTES));
+    machine.store("q/alice", 3 * BYTES).unwrap();
+    excess(machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2, 3]));
 }

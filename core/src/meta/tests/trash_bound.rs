@@ -1,6 +1,5 @@
 //! The trash does not count against a quota, and still cannot grow without a limit.
 
-use super::super::inode::usage;
 use super::quota::{bytes, excess, files};
 use super::*;
 use crate::limit::{DISPLACED_BYTES_ALLOWED, DISPLACED_KEPT_MS, PURGE_DELAY_MS};
@@ -106,24 +105,42 @@ fn files_without_names_cannot_fill_the_trash() {
 }
 
 #[test]
-fn bytes_that_are_overwritten_in_place_have_a_bound() {
+fn bytes_that_a_user_overwrites_in_place_have_a_bound() {
     let mut machine = Machine::with_quota(bytes(100));
-    let (first, directory) = (machine.store("q/a", 60).unwrap(), machine.inode("q"));
-    let displaced = |machine: &Machine| usage::charges(&machine.state, directory).unwrap().displaced.bytes;
+    machine.grant("/", Principal::Group("everyone".to_owned()), "all").unwrap();
+    machine.user = "mallory";
+    let (first, key) = (machine.store("q/a", 60).unwrap(), ("mallory".to_owned(), inspect::Resource::DisplacedBytes));
+    let displaced = |machine: &Machine| ALLOTMENTS.get(&machine.state, key.clone()).unwrap();
     let file = machine.send(write(&first, 0..30)).unwrap();
-    assert_eq!(displaced(&machine), 0, "the quota counts both blobs");
+    assert_eq!(displaced(&machine), None, "the quota counts both blobs");
     let file = machine.send(write(&file, 0..60)).unwrap();
-    assert_eq!(displaced(&machine), 90);
+    assert_eq!(displaced(&machine), Some(90));
     machine.send(merge_of(&first, 0..60)).unwrap();
-    assert_eq!(displaced(&machine), 150, "no revision uses the bytes of a late merge");
+    assert_eq!(displaced(&machine), Some(150), "no revision uses the bytes of a late merge");
 
     let mut flooded = Machine { is_checked: false, ..machine.clone() };
-    let mut record = CHARGES.referred(&flooded.state, directory).unwrap();
-    record.charges.displaced.bytes += i128::from(DISPLACED_BYTES_ALLOWED);
-    flooded.tamper(|state| CHARGES.put(state, directory, &record));
+    flooded.tamper(|state| ALLOTMENTS.put(state, key.clone(), &(DISPLACED_BYTES_ALLOWED + 1)));
     assert_eq!(flooded.send(write(&file, 0..60)), Err(Refusal::TrashFull));
+    flooded.store("without-quota", 1).unwrap();
+    flooded.user = "alice";
+    flooded.send(write(&file, 0..60)).unwrap();
 
+    machine.user = ADMIN;
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
-    assert_eq!(displaced(&machine), 0);
+    assert_eq!(displaced(&machine), None);
+}
+
+#[test]
+fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbour() {
+    let mut machine = Machine::with_quota(Quota { bytes: Some(1000), files: Some(10) });
+    machine.set_quota("q/mallory", Quota { bytes: Some(200), files: Some(3) });
+    discard(&mut machine, "q/alice", 10);
+    let source = machine.store("q/mallory/source", 100).unwrap();
+    let mut copy = |_| machine.send(copy_of(&source, "q/mallory/copy", Expect::Any)).map(drop);
+    assert_eq!((0..30).try_for_each(&mut copy), Err(Refusal::TrashFull));
+    (0..20).for_each(|_| drop(discard(&mut machine, "q/mallory/empty", 0)));
+    machine.open(1, "q/alice");
+    machine.reclaim_all();
+    assert_eq!(restorable(&machine)[0], "q/alice");
 }

@@ -4,7 +4,7 @@ use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_VERSIONS_PER_ENTRY_MAX, LIST_PAGE_MAX, NAME_BYTES_MAX, PURGE_PASSED_MAX};
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{description, inodes, trash, usage};
+use crate::meta::inode::{description, inodes, mark, trash, usage};
 use crate::meta::record::{
     ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
     VersionId,
@@ -145,7 +145,13 @@ pub fn purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<Purged, Metada
 /// Purges some of the oldest items of directories that have more in the trash than their quota. Returns false if there are none.
 pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     let mut room = FREED_VERSIONS_PER_ENTRY_MAX;
+    // Inner directories come first. Otherwise the flood of one would push the items of its neighbours out of their common quota.
+    let mut by_depth = Vec::new();
     for directory in EXCESS_TRASH.range(..).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
+        by_depth.push((Reverse(mark::above(&tx.state, directory)?.0.len()), directory));
+    }
+    by_depth.sort_unstable();
+    for (_, directory) in by_depth {
         while room > 0 && purge_oldest(tx, directory, &mut room)? {
             room = room.saturating_sub(1);
         }

@@ -23,15 +23,23 @@ pub fn add(
 ) -> Result<Link, MetadataError> {
     let (mut components, mut directory) = (path.name.components(), path.start);
     components.next_back();
+    // A new parent gets its final bounds at once. Otherwise each one would raise those of all before it.
+    let below = moved.unwrap_or_default();
+    let mut longest = path.name.as_bytes().len() + usize::from(below.longest) + usize::from(below.longest > 0);
+    let mut deepest = path.name.components().count() + usize::from(below.deepest);
     for component in components {
+        (longest, deepest) = (longest - component.len() - 1, deepest - 1);
         directory = match path::directory_in(&tx.state, directory, component)? {
             Some(inner) => inner,
             None if path.parents == Parents::Existing => return Err(Refusal::DirectoryGone.into()),
             None => {
                 let (inner, first) = (tx.draw_inode(), Link { directory, component: component.into() });
-                insert(tx, &first, EntryTarget::Directory(inner), None, path.parents)?;
+                let [longest, deepest] = [longest, deepest].map(|bound| u16::try_from(bound).unwrap_or(u16::MAX));
+                let state = DirectoryState { longest, deepest, ..DirectoryState::default() };
+                insert(tx, &first, EntryTarget::Directory(inner), Some(state), path.parents)?;
                 let (place, now) = (InodePlace::Linked { first, count: 1 }, tx.request.time);
-                inodes::put(tx, inner, &inodes::new_directory(place, now.into(), now, false))?;
+                let empty = inodes::new_directory(place, now.into(), now, false);
+                inodes::put(tx, inner, &InodeRecord { body: InodeBody::Directory(state), ..empty })?;
                 inner
             }
         };

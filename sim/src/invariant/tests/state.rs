@@ -167,7 +167,10 @@ impl StateTables {
         let (created, before) = (version.created, std::mem::replace(&mut version.commit, commit));
         let id = ChangeId { inode, before, commit: Reverse(commit) };
         self.trash.insert(trash, TrashRecord::new(TrashItem::Change(id), Default::default()));
-        self.changes.insert(id, ChangeRecord { version: created, ranges: vec![0], trash });
+        self.changes.insert(
+            id,
+            ChangeRecord { version: created, ranges: vec![0], trash, user: String::new(), unused_bytes: 0 },
+        );
         for extent in displaced {
             self.displaced.insert((created, 0, commit, extent.span.offset), *extent);
             self.shares.entry((created, extent.blob)).or_default().displaced += extent.span.length;

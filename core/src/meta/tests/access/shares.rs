@@ -4,8 +4,8 @@ use super::super::quota::{bytes, excess};
 use super::*;
 use crate::id::SessionId;
 use crate::limit::{
-    DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS, REQUESTS_KEPT_BYTES_MAX, USER_LOCKS_MAX,
-    WAY_READS_PER_AUTHOR_MAX, YOUNG_RESULT_MS,
+    CLAIMS_CHECKED_AT_ONCE, DEPTH_MAX, FILE_LOCKS_MAX, LARGE_RESULT_BYTES_ALLOWED, PURGE_DELAY_MS,
+    REQUESTS_KEPT_BYTES_MAX, USER_LOCKS_MAX, WAY_READS_PER_AUTHOR_MAX, YOUNG_RESULT_MS,
 };
 use LockMode::{Exclusive, Shared};
 use inspect::Resource;
@@ -34,7 +34,7 @@ impl Machine {
     }
 
     fn forbidden_claims(&self) -> TakeClaims {
-        claims_without_rights(&self.state, None).unwrap().0
+        ClaimPass::default().advance(&self.state).unwrap()
     }
 }
 
@@ -117,6 +117,9 @@ fn deep_grants_of_one_user_do_not_hide_those_of_others() {
     for number in 0..=WAY_READS_PER_AUTHOR_MAX / (DEPTH_MAX - 2) {
         let deep = format!("mallory/{number}{}", "/d".repeat(DEPTH_MAX - 2));
         machine.by("mallory", |machine| machine.share(&deep, "alice", "list"));
+        machine.share(&format!("mallory/moved-{number}"), "alice", "list");
+        let deep = format!("mallory/-{number}{}", "/d".repeat(DEPTH_MAX - 2));
+        machine.by("mallory", |machine| machine.once(move_of(&format!("mallory/moved-{number}"), &deep))).unwrap();
     }
     machine.by("zoe", |machine| machine.share("zoe/shared", "alice", "list"));
     machine.make_directory(1, "public").unwrap();
@@ -141,4 +144,26 @@ fn a_flood_of_large_results_does_not_push_out_young_ones() {
     assert_eq!(large(&mut machine.clone(), "alice"), Ok(()));
     machine.wait(YOUNG_RESULT_MS);
     assert_eq!(large(&mut machine, "mallory"), Ok(()));
+}
+
+#[test]
+fn new_claims_do_not_keep_a_pass_from_reaching_an_old_one() {
+    let (mut machine, file) = with_homes();
+    machine.is_checked = false;
+    machine.grant("home/alice", user("mallory"), "read").unwrap();
+    let reader = machine.session_of("mallory");
+    machine.lock(reader, file.inode, (Shared, 1)).unwrap();
+    let flood = |machine: &mut Machine| {
+        let (session, ids) =
+            (machine.session_of("mallory"), machine.by("mallory", |it| it.once(ReserveInodes)).unwrap());
+        for id in (ids.start.0..ids.end.0).take(CLAIMS_CHECKED_AT_ONCE) {
+            machine.lock(session, InodeId(id), (Shared, 0)).unwrap();
+        }
+    };
+    let mut pass = ClaimPass::default();
+    flood(&mut machine);
+    assert_eq!(pass.advance(&machine.state).unwrap().claims, []);
+    machine.revoke("home/alice", user("mallory")).unwrap();
+    flood(&mut machine);
+    assert_eq!(pass.advance(&machine.state).unwrap().claims, [(reader.1, file.inode)]);
 }

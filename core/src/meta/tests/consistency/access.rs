@@ -27,6 +27,7 @@ pub fn check(state: &Memory) {
             }
             StateRecord::InodeReservation((user, _), _) => count(user, Resource::InodeReservations, 1),
             StateRecord::Upload(_, it) => count(it.user, Resource::UnreportedBytes, it.charge.unreported_bytes),
+            StateRecord::Change(_, change) => count(change.user, Resource::DisplacedBytes, change.unused_bytes),
             StateRecord::Request(_, kept) => {
                 let bytes = 49 + encoding::size(&kept) as u64;
                 count(kept.user, Resource::LargeResultBytes, if bytes > SMALL_RESULT_BYTES_MAX { bytes } else { 0 });

@@ -60,10 +60,7 @@ impl Tables {
                     kept.map_or(0, InodeRecord::stored_bytes)
                 }
                 TrashItem::Version(id) => self.old_versions[&(id.inode, id.created)].version.totals().stored_bytes,
-                TrashItem::Change(_) => {
-                    sums.charge(&record.marked, record.stored_bytes, |charges| &mut charges.displaced);
-                    continue;
-                }
+                TrashItem::Change(_) => 0,
             };
             assert_eq!(record.stored_bytes, bytes, "{key:?}");
             if key.retention < Retention::Purged {
@@ -92,8 +89,12 @@ impl Tables {
             let BlobState::Open(open) = &blob.state else { panic!("blob {} is not open", upload.blob) };
             let (chunk, full) = (u64::from(blob.chunk_size.bytes()), open.reported - u64::from(open.short.is_some()));
             let reported = full * chunk + open.short.map_or(0, |short| u64::from(short.length));
-            sums.charge(&upload.marked, reported.max(upload.size_hint.unwrap_or(0)), |charges| &mut charges.reserved);
-            let unreported = (u64::from(open.groups) * 16 - open.reported) * chunk;
+            let UploadCharge { reserved_bytes: reserved, unreported_bytes: unreported, .. } = upload.charge;
+            // Storage nodes may have reported chunks since.
+            let (announced, placed) = (upload.size_hint.unwrap_or(0), u64::from(open.groups) * 16 * chunk);
+            assert!((announced..=reported.max(announced)).contains(&reserved), "{upload:?}");
+            assert!(unreported <= placed && reserved.next_multiple_of(chunk) + unreported >= placed, "{upload:?}");
+            sums.charge(&upload.marked, reserved, |charges| &mut charges.reserved);
             if unreported > 0 {
                 *sums.unreported.entry(upload.user.clone()).or_default() += unreported;
             }

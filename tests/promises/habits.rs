@@ -137,7 +137,7 @@ fn a_cluster_has_one_name_for_all_commands_and_the_shell_completes_names() {
         r#"[[ $(dfs-cli cluster status) == "$DFS_CLUSTER"* ]]
         dfs-cli cluster add prod "$DFS_CLUSTER/client.toml"; fails 3 'no cluster' dfs-cli cluster add none /none
         unset DFS_CLUSTER; [[ -L .config/dfs/clusters/prod && $(dfs-cli cluster list) == *prod* ]]
-        echo x >x; dfs-cli put x 'named/a b/c' --cluster prod; dfs-cli put x prod:named/
+        echo x >x; dfs-cli put x 'named/a b/c' --cluster prod; [[ $(dfs-cli put x prod:named/ 2>&1) == *prod:named/x* ]]
         is 'a b/ x' env DFS_CLUSTER=prod dfs-cli ls named; is x dfs-cli cat prod:named/x
         [[ $(dfs-cli cluster status --cluster prod) == *storage-1*running* ]]
         fails 3 'the names are prod' dfs-cli ls --cluster prdo; fails 3 prdo dfs-cli cluster down --cluster prdo

@@ -152,7 +152,7 @@ impl UploadArgs {
     }
 
     async fn upload(&self, world: &World, client: &Client, upload: &PlannedUpload<'_>) -> Result<(), Failure> {
-        let (path, name) = (upload.source, &upload.name);
+        let (path, name, shown) = (upload.source, &upload.name, upload.shown.as_str());
         let request = UploadRequest {
             replication: self.replication,
             chunk_size: self.chunk_size,
@@ -164,9 +164,9 @@ impl UploadArgs {
         if upload.is_tree {
             let (json, quiet, retry_hint) = (self.json, self.quiet, self.retry_hint());
             let links = if self.follow { Links::Followed } else { Links::Refused };
-            return TreeUpload { world, client, request, links, json, quiet, retry_hint }.run(path).await;
+            return TreeUpload { world, client, request, shown, links, json, quiet, retry_hint }.run(path).await;
         }
-        let progress = ProgressDisplay::new("uploading", &name.to_string(), self.quiet || self.json);
+        let progress = ProgressDisplay::new("uploading", shown, self.quiet || self.json);
         let uploaded = self.upload_one(world, client, path, request, &progress).await;
         if uploaded.is_ok() {
             progress.finish("uploaded");

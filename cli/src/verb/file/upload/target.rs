@@ -24,6 +24,8 @@ pub struct Operands<'a> {
 pub struct PlannedUpload<'a> {
     pub source: &'a Path,
     pub name: FileName,
+    /// The name for messages. It has the cluster if the target has.
+    pub shown: String,
     pub is_tree: bool,
 }
 
@@ -71,7 +73,9 @@ impl<'a> Operands<'a> {
                 Some(name) if !is_directory => name.clone(),
                 _ => self.target.join(base_name(source)?.as_bytes())?,
             };
-            Ok(PlannedUpload { source, name, is_tree: self.is_tree(source) })
+            let shown =
+                self.target.cluster.as_ref().map_or_else(|| name.to_string(), |cluster| format!("{cluster}:{name}"));
+            Ok(PlannedUpload { source, name, shown, is_tree: self.is_tree(source) })
         };
         let uploads = self.sources.iter().map(plan).collect::<Result<Vec<_>, _>>()?;
         check_distinct(uploads.iter().map(|upload| &upload.name), ToString::to_string)?;

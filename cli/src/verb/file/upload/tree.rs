@@ -44,6 +44,8 @@ pub struct TreeUpload<'a> {
     pub client: &'a Client,
     /// The upload request that is copied for each file. Its name is that of the target directory in the cluster.
     pub request: UploadRequest<'a>,
+    /// That name for messages.
+    pub shown: &'a str,
     /// Whether to upload symbolic links, or what they point to.
     pub links: Links,
     pub json: bool,
@@ -120,7 +122,7 @@ impl TreeUpload<'_> {
         }
         let walk = Walk::begin(root, &self.request.name, self.links);
         let walk = walk.map_err(|cause| Failure::local_file("read", root, &cause))?;
-        let progress = SharedProgress::new("uploading", &self.request.name.to_string(), self.quiet || self.json);
+        let progress = SharedProgress::new("uploading", self.shown, self.quiet || self.json);
         let shared = Shared { progress, memory: UploadMemory::default(), hard_links: HardLinks::default() };
         shared.progress.counting(self.measure(root), self.upload_all(walk, &shared)).await
     }

@@ -48,6 +48,10 @@ impl TestCluster {
         if faults.nth(1).is_some() || !original.runs() || self.excused.contains(&node) {
             return Ok(());
         }
+        // A clock stays wrong until all faults are healed. One that is far behind refuses the certificate of the copy.
+        if original.machine().wall_clock().skew_ms() < 0 {
+            return Ok(());
+        }
         let data = original.machine().snapshot();
         // A node that has never voted or followed is not a member with this log.
         if log_of(data.disk())?.vote.is_none() {

@@ -65,12 +65,13 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
     let cluster = Cluster::start(1, 1);
     let node = ChildNode::start(&cluster, "storage-1");
     wait_until("the node has registered again", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
-    let writer = ChunkWriter::new(&cluster).await;
+    // The upload of `writer` stays open. Otherwise the node would delete its chunk.
+    let (reader, writer) = (ChunkWriter::new(&cluster).await, ChunkWriter::new(&cluster).await);
     // The chunk is larger than all buffers, so that the node is still sending when it is stopped.
     let (stored, new) = (bytes(16_000_000, 64), bytes(3_000_000, 65));
-    let read = writer.store(&stored).await;
+    let read = reader.store(&stored).await;
 
-    let (mut reading, answer) = writer.begin_read(&read).await.unwrap();
+    let (mut reading, answer) = reader.begin_read(&read).await.unwrap();
     reading.expect_payload(u64::from(answer.length));
     let mut read = reading.receive_payload(100_000).await.unwrap().expect("payload").to_vec();
     let (mut writing, answer) = writer.offer(1, new.len()).await.unwrap();

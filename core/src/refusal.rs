@@ -302,7 +302,7 @@ pub enum Refusal {
     QuotaExceeded(Box<QuotaExcess>),
     /// Files were deleted or overwritten below a quota faster than their space is freed. Uploads can continue after
     /// [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
-    #[error("deleted and overwritten files take more than twice the quota, and their space is not freed yet")]
+    #[error("deleted and overwritten files take too much space for the quota, and it is not freed yet")]
     TrashFull,
     /// The user has storage nodes for too many bytes that are not reported or committed yet.
     #[error("this user has too many unfinished uploads")]

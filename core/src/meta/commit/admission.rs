@@ -53,7 +53,7 @@ impl ChargedTarget {
     /// Fails unless an upload of this many bytes can begin now.
     pub fn admit(&self, view: &dyn StateReader, bytes: u64) -> Result<(), MetadataError> {
         quota::check_room(view, &self.marked, Amount::file(bytes), self.credit)?;
-        quota::check_trash(view, &self.marked)
+        quota::check_trash(view, &self.marked, bytes.max(1))
     }
 }
 
@@ -63,7 +63,7 @@ pub fn place_group(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<All
     let allocation = allocation::allocate(tx, request)?;
     if is_new {
         quota::settle(tx)?;
-        quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked)?;
+        quota::check_trash(&tx.state, &upload::read(&tx.state, request.blob)?.upload.marked, 1)?;
         charge::check_unreported(tx)?;
     }
     Ok(allocation)

@@ -27,7 +27,6 @@ use crate::refusal::Refusal;
 /// Executes a commit. If it is refused, its upload can be used for another one.
 pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
-    tx.usage.is_commit = true;
     let blob = match &commit.upload {
         None => None,
         Some(CheckedUpload::Small(small)) => Some((small.blob.number, small_file::store(tx, small)?)),

@@ -8,21 +8,25 @@ use super::{description, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::DISPLACED_BYTES_ALLOWED;
 use crate::meta::cluster::allotment;
-use crate::meta::record::{Amount, MarkedDirectories, Resource, saturated};
+use crate::meta::record::{Amount, Charges, MarkedDirectories, Resource, saturated};
 use crate::meta::state::{QUOTAS, QuotaAllowance, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Quota, QuotaExcess, QuotaKind};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
-use std::collections::BTreeMap;
 
-/// Uploads wait while a directory has more than this many times its quota of bytes in the trash, and in held files.
-const TRASH_QUOTAS_MAX: i128 = 2;
+/// The tree, the trash and the held files of a directory may together have this many times its quota of bytes.
+///
+/// The bound is on their sum, because deleting moves bytes from one to the other and is never refused. So directories that share
+/// out the quota of their parent cannot bring the parent to its bound.
+const STORED_QUOTAS_MAX: i128 = 3;
+
+/// A user may have overwritten this many times the quota in place, if that is more than [`DISPLACED_BYTES_ALLOWED`].
+const DISPLACED_QUOTAS_MAX: u64 = 2;
 
 /// Writes the sums of a transaction, and fails with [`Refusal::QuotaExceeded`] if it has raised one above its limit.
 pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let discarded: BTreeMap<InodeId, i128> =
-        tx.usage.charges.iter().map(|(directory, added)| (*directory, (added.trash + added.purged).bytes)).collect();
+    let charged = tx.usage.charges.clone();
     let changed = usage::write(tx)?;
     for (directory, change) in changed.into_iter().filter(|_| tx.usage.allowance != QuotaAllowance::Unlimited) {
         let (quota, charges) = (QUOTAS.referred(&tx.state, directory)?, usage::charges(&tx.state, directory)?);
@@ -34,10 +38,11 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         if tx.usage.allowance == QuotaAllowance::Limit || within(doubled).is_err() {
             within(quota)?;
         }
-        // A copy needs no admission, and an upload may have been admitted elsewhere.
-        let discarded = discarded.get(&directory).copied().unwrap_or(0);
-        if tx.usage.is_commit && change.used.bytes + discarded > 0 {
-            check_discarded(quota, charges.discarded_bytes() - discarded)?;
+        // A copy or a move needs no admission, and an upload may have been admitted elsewhere.
+        let charged = charged.get(&directory).copied().unwrap_or_default();
+        let added = (change.used + charged.trash + charged.purged).bytes;
+        if added > 0 {
+            check_stored(quota, before, charges - charged, added)?;
         }
     }
     Ok(())
@@ -57,10 +62,10 @@ pub fn check_room(
     Ok(())
 }
 
-/// Fails with [`Refusal::TrashFull`] if uploads to these directories have to wait.
-pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<(), MetadataError> {
+/// Fails with [`Refusal::TrashFull`] if an upload of `bytes` more bytes to these directories has to wait.
+pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
     for (directory, quota) in of_marked(view, marked)? {
-        check_discarded(quota, usage::charges(view, directory)?.discarded_bytes())?;
+        check_stored(quota, QuotaUsage::read(view, directory)?, usage::charges(view, directory)?, bytes.into())?;
     }
     Ok(())
 }
@@ -72,16 +77,21 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
     let bytes = if tx.request.is_privileged { 0 } else { allotment::of_caller(tx, Resource::DisplacedBytes)? };
     if bytes > DISPLACED_BYTES_ALLOWED {
         let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
-        of_marked(&tx.state, &marked)?.into_iter().try_for_each(|(_, quota)| check_discarded(quota, bytes.into()))?;
+        let limit = of_marked(&tx.state, &marked)?.into_iter().filter_map(|(_, quota)| quota.bytes).min();
+        if limit.is_some_and(|limit| bytes > limit.saturating_mul(DISPLACED_QUOTAS_MAX)) {
+            return Err(Refusal::TrashFull.into());
+        }
     }
     Ok(())
 }
 
-/// Held files are discarded too, although they count against the quota. Replacing a file needs no room, and the old one can be
-/// held in turn.
-fn check_discarded(quota: Quota, bytes: i128) -> Result<(), Refusal> {
-    let is_full = quota.bytes.is_some_and(|limit| bytes > TRASH_QUOTAS_MAX * i128::from(limit));
-    if is_full { Err(Refusal::TrashFull) } else { Ok(()) }
+/// The tree and the `added` bytes each count as one quota at most. So the wait ends when the excess of the trash is freed, also
+/// where the quota is below the usage.
+fn check_stored(quota: Quota, usage: QuotaUsage, charges: Charges, added: i128) -> Result<(), Refusal> {
+    let Some(limit) = quota.bytes.map(i128::from) else { return Ok(()) };
+    let tree = (usage.used - charges.held).bytes;
+    let stored = charges.discarded_bytes() + tree.min(limit) + added.min(limit);
+    if stored > STORED_QUOTAS_MAX * limit { Err(Refusal::TrashFull) } else { Ok(()) }
 }
 
 /// Returns those of the directories that have a quota, with their limits.

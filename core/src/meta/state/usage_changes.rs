@@ -13,8 +13,6 @@ pub struct UsageChanges {
     pub charges: BTreeMap<InodeId, Charges>,
     /// See [`UploadCharge::credit`](crate::meta::record::UploadCharge::credit).
     pub credit: Amount,
-    /// True if the transaction is a commit. It then waits rather than store more where the trash is full.
-    pub is_commit: bool,
     /// How far the transaction may raise a sum.
     pub allowance: QuotaAllowance,
 }

@@ -69,6 +69,9 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
     machine.commit(short(blob, 1, 100)).unwrap();
 
     machine.set_quota("q", bytes(50));
+    machine.reclaim_all();
+    machine.wait(crate::limit::PURGE_DELAY_MS);
+    machine.reclaim_all();
     announce(&mut machine, 3, "q/a", 60).unwrap();
     excess(announce(&mut machine, 4, "q/a", 60));
 }

@@ -46,13 +46,12 @@ fn overwritten_versions_count_and_a_lower_quota_frees_them() {
 }
 
 #[test]
-fn above_two_quotas_uploads_wait_until_the_space_is_freed() {
+fn at_three_quotas_uploads_wait_until_the_space_is_freed() {
     let mut machine = Machine::with_quota(bytes(100));
     let running = machine.open(1, "q/running");
     discard(&mut machine, "q/a", 100);
     discard(&mut machine, "q/b", 100);
-    machine.open(2, "q/c");
-    discard(&mut machine, "q/c", 1);
+    discard(&mut machine, "q/c", 100);
     machine.purge("q/");
     machine.reclaim_all();
     assert_eq!(machine.create(create_request(3, "q/d"), &[1, 2]), Err(Refusal::TrashFull));
@@ -92,7 +91,7 @@ fn holding_replaced_files_does_not_store_more_and_more() {
         Ok(())
     };
     assert_eq!((1..10).try_for_each(&mut replace), Err(Refusal::TrashFull));
-    assert_eq!(machine.used("q").0, 400);
+    assert_eq!(machine.used("q").0, 300);
     machine.send(rewrite(&machine.stat("q/a").unwrap(), 0)).expect("truncating works");
 }
 
@@ -143,4 +142,26 @@ fn the_trash_of_one_directory_neither_blocks_nor_pushes_out_that_of_its_neighbou
     machine.open(1, "q/alice");
     machine.reclaim_all();
     assert_eq!(restorable(&machine)[0], "q/alice");
+}
+
+#[test]
+fn a_directory_cannot_make_its_neighbour_wait_however_it_fills_its_trash() {
+    let overwrite = |machine: &mut Machine| machine.store("q/mallory/a", 100).map(drop);
+    let move_over = |machine: &mut Machine| {
+        machine.store("scratch", 100)?;
+        machine.once(MoveName { replaces: true, ..move_of("scratch", "q/mallory/a") }).map(drop)
+    };
+    let move_in = |machine: &mut Machine| {
+        machine.remove("q/mallory/a");
+        move_over(machine)
+    };
+    for fill in [&overwrite as &dyn Fn(&mut Machine) -> Result<(), Refusal>, &move_over, &move_in] {
+        let mut machine = Machine::with_quota(bytes(110));
+        machine.set_quota("q/mallory", bytes(100));
+        machine.set_quota("q/alice", bytes(10));
+        overwrite(&mut machine).unwrap();
+        let rounds = Vec::from_iter((0..3).map(|_| fill(&mut machine)));
+        assert_eq!(rounds, [Ok(()), Ok(()), Err(Refusal::TrashFull)]);
+        (0..3).for_each(|_| drop(discard(&mut machine, "q/alice/a", 10)));
+    }
 }

@@ -96,9 +96,11 @@ pub fn two_mounts_commit_to_one_git_repository() {
     let first = Mounted::shared();
     let second = first.again(&[]);
     first.run("git init -q --template= -b main; git config user.name test; git config user.email test@example.org");
-    // Git fails if the other one has its lock file, or has moved the branch.
+    // Git fails if the other one has its lock file, or has moved the branch. `git commit` is not used: it reads the index before it
+    // locks it, and so can undo a concurrent `git add` on any file system.
     let script = r#"retry() { for _ in {1..500}; do "$@" && return; sleep 0.0$RANDOM; done; false; }
-        commit() { git cat-file -e HEAD:$1 || git commit -qm $1; }
+        commit() { old=$(git rev-parse -q --verify HEAD) || old=; tree=$(git write-tree) &&
+            git update-ref HEAD $(git commit-tree -m $1 ${old:+-p $old} $tree) "$old"; }
         for name in $ME-{1..3}; do echo $name >$name; retry git add $name; retry commit $name; done"#;
     run_in_both([&first, &second], script);
     second.run("git fsck --full --strict; is '' git status --short; is 6 eval 'git ls-tree HEAD | wc -l'");

@@ -1,6 +1,7 @@
 //! The actors of a metadata node. They never touch the bytes of files.
 
 pub mod event_log;
+pub mod lifecycle_actor;
 pub mod namespace;
 pub mod node_watcher;
 pub mod raft_actor;

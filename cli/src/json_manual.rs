@@ -5,8 +5,10 @@ mod tables;
 use crate::command::command_line::CommandLine;
 use crate::lab::bench::compare::ComparisonReport;
 use crate::lab::bench::json::BenchReport;
+use crate::lab::bench::s3::report::S3BenchReport;
 use crate::lab::chaos::verdict::ChaosReport;
 use crate::lab::cluster::LocalClusterReport;
+use crate::lab::cluster::env::LocalS3Report;
 use crate::lab::cluster::name::ClusterListReport;
 use crate::local::client_file::IssuedClientFile;
 use crate::verb::access::whoami::WhoamiReport;
@@ -14,6 +16,8 @@ use crate::verb::admin::df::SpaceReport;
 use crate::verb::admin::why::report::WhyReport;
 use crate::verb::file::stat::directory::DirectoryStatReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
+use crate::verb::s3::bucket::BucketReport;
+use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
 use crate::view::json::tests::{directory_info, file_info};
 use clap::{Command, CommandFactory};
@@ -126,6 +130,9 @@ fn sections() -> Vec<Section> {
         Section::new("users show").prints::<UserRightsReport>("One object."),
         Section::new("groups list").prints::<GroupMembersReport>("One line per group."),
         Section::new("grants").prints::<GrantReport>("One line per grant, from the root down."),
+        Section::new("s3 key create").prints::<NewAccessKeyReport>("One object."),
+        Section::new("s3 key list").prints::<AccessKeyReport>("One line per access key."),
+        Section::new("s3 bucket list").prints::<BucketReport>("One line per bucket."),
         Section::new("why").prints::<WhyReport>(
             "One object with the labels of the text output, each with its lines. For numbers, use `stat`, `nodes` and `fsck`.",
         ),
@@ -133,6 +140,8 @@ fn sections() -> Vec<Section> {
         Section::new("settings show").prints::<SettingsReport>("One object."),
         Section::new("bench").prints::<BenchReport>("One object."),
         Section::new("bench --compare").prints::<ComparisonReport>("One object."),
+        Section::new("bench s3").prints::<S3BenchReport>("One object."),
+        Section::new("cluster env").prints::<LocalS3Report>("One object."),
         Section::new("cluster status").prints::<LocalClusterReport>("One object."),
         Section::new("cluster list").prints::<ClusterListReport>("One object."),
     ]

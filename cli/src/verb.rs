@@ -6,6 +6,7 @@ pub mod completions;
 pub mod file;
 mod man;
 mod node;
+pub mod s3;
 
 use crate::command::failure::Failure;
 use crate::lab::{bench, chaos, cluster, demo, sim};
@@ -85,6 +86,8 @@ pub enum Verb {
     Revoke(grant::RevokeArgs),
     /// Show who has rights on a file or directory, and why
     Grants(grant::GrantsArgs),
+    /// Manage access keys and buckets of the S3 gateway
+    S3(s3::S3Args),
     /// Show the state of the cluster
     Status(status::StatusArgs),
     /// Show how much space is used and free
@@ -117,7 +120,7 @@ pub enum Verb {
     Cluster(cluster::ClusterVerbArgs),
     /// Inject faults into a local cluster, and measure its recovery
     Chaos(chaos::ChaosArgs),
-    /// Run one node of a cluster
+    /// Run one node of a cluster, or an S3 gateway
     Node(Box<run::NodeArgs>),
     /// Create and show certificates
     Certs(certs::CertsArgs),
@@ -162,6 +165,7 @@ impl Verb {
             Verb::Grant(arguments) => arguments.run(),
             Verb::Revoke(arguments) => arguments.run(),
             Verb::Grants(arguments) => arguments.run(),
+            Verb::S3(arguments) => arguments.run(),
             Verb::Status(arguments) => arguments.run(),
             Verb::Df(arguments) => arguments.run(),
             Verb::Nodes(arguments) => arguments.run(),

@@ -160,7 +160,7 @@ impl Grants<'_> {
 }
 
 /// Requests pages until one is empty. `next` makes the request from the items so far.
-async fn all_pages<T, R: Request<Reply = Vec<T>>>(
+pub(crate) async fn all_pages<T, R: Request<Reply = Vec<T>>>(
     client: &ClientContext,
     subject: Subject<'_>,
     next: impl Fn(&[T]) -> R,

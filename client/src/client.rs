@@ -3,11 +3,14 @@
 mod editing;
 
 use crate::access::{Grants, Users};
+use crate::access_key::AccessKeys;
 use crate::admin::Admin;
+use crate::bucket::Buckets;
 use crate::cluster::ClusterFile;
 use crate::context::ClientContext;
 use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
 use crate::error::ClientError;
+use crate::object::Objects;
 use crate::session::Sessions;
 use crate::settings::ClientSettings;
 use crate::source::{FileSource, ReaderSource, Source};
@@ -20,7 +23,9 @@ use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::time::WallTime;
-use dfs_core::wire::metadata::{FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, UploadTarget};
+use dfs_core::wire::metadata::{
+    FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, Signer, UploadTarget,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
 use dfs_transport::identity::{Identity, PeerIdentity};
@@ -81,11 +86,9 @@ impl Client {
         let seeds: Vec<HostAddress> = seeds.into_iter().map(Into::into).collect();
         let first = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
-            Endpoint::bind(
-                world,
-                identity.clone(),
-                EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() },
-            )
+            let usual = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
+            let max_udp_payload = settings.max_udp_payload.unwrap_or(usual.max_udp_payload);
+            Endpoint::bind(world, identity.clone(), EndpointSettings { max_udp_payload, ..usual })
         };
         let (any_v4, any_v6) = ((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::UNSPECIFIED, 0).into());
         let endpoint = match (settings.listen, first) {
@@ -94,8 +97,20 @@ impl Client {
             // An IPv6 socket can also send to IPv4 addresses.
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
-        let context = Arc::new(ClientContext::new(world, endpoint, seeds, settings));
-        Ok(Client { tree: Tree::new(context.clone()), admin: Admin(context.clone()), context })
+        Ok(Client::with_context(ClientContext::new(world, endpoint, seeds, settings)))
+    }
+
+    fn with_context(context: ClientContext) -> Client {
+        let context = Arc::new(context);
+        Client { tree: Tree::new(context.clone()), admin: Admin(context.clone()), context }
+    }
+
+    /// Returns a client whose requests have the rights of `signer`. This client needs the certificate of a gateway.
+    ///
+    /// The call is cheap. Both clients share their connections and what they know about the nodes, but nothing about files.
+    #[must_use]
+    pub fn signed_by(&self, signer: Signer) -> Client {
+        Client::with_context(self.context.signed_by(signer))
     }
 
     /// Returns the operations on names: listing, renaming, copying, deleting and restoring.
@@ -126,6 +141,24 @@ impl Client {
     #[must_use]
     pub fn grants(&self) -> Grants<'_> {
         Grants(&self.context)
+    }
+
+    /// Returns the operations on buckets.
+    #[must_use]
+    pub fn buckets(&self) -> Buckets<'_> {
+        Buckets(&self.context)
+    }
+
+    /// Returns the operations on the objects in buckets.
+    #[must_use]
+    pub fn objects(&self) -> Objects<'_> {
+        Objects(&self.context)
+    }
+
+    /// Returns the operations on access keys.
+    #[must_use]
+    pub fn access_keys(&self) -> AccessKeys<'_> {
+        AccessKeys(&self.context)
     }
 
     /// Returns the id of the cluster, once a metadata node has responded.

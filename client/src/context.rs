@@ -8,28 +8,29 @@ use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
 use dfs_core::id::{OperationId, RequestId};
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey};
+use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey, Signer};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::peers::Peers;
 use dfs_transport::world::World;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// For how long the error of an upload waits for its abort.
 const ABORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The state that all operations of a client share.
-#[derive(Debug)]
+/// The state that all operations of a client share. The clients of a gateway's signers differ only in `leader`.
+#[derive(Clone, Debug)]
 pub(crate) struct ClientContext {
     pub(crate) world: World,
     pub(crate) settings: ClientSettings,
     pub(crate) peers: Peers,
     pub(crate) leader: LeaderClient,
-    pub(crate) peer_health: PeerHealth,
-    pub(crate) hedging: HedgePolicy,
-    pub(crate) sending: TransferWindow,
-    pub(crate) receiving: TransferWindow,
+    pub(crate) peer_health: Arc<PeerHealth>,
+    pub(crate) hedging: Arc<HedgePolicy>,
+    pub(crate) sending: Arc<TransferWindow>,
+    pub(crate) receiving: Arc<TransferWindow>,
     pub(crate) endpoint: Endpoint,
 }
 
@@ -43,14 +44,21 @@ impl ClientContext {
         ClientContext {
             leader: LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone()),
             peers: endpoint.peers(),
-            peer_health: PeerHealth::new(),
-            hedging: HedgePolicy::default(),
-            sending: TransferWindow::new(settings.bytes_per_second_max),
-            receiving: TransferWindow::new(settings.bytes_per_second_max),
+            peer_health: Arc::new(PeerHealth::new()),
+            hedging: Arc::default(),
+            sending: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
+            receiving: Arc::new(TransferWindow::new(settings.bytes_per_second_max)),
             world: world.clone(),
             settings,
             endpoint,
         }
+    }
+
+    /// Implements [`Client::signed_by`](crate::Client::signed_by).
+    pub(crate) fn signed_by(&self, signer: Signer) -> ClientContext {
+        let mut context = self.clone();
+        context.leader.signer = Some(signer);
+        context
     }
 
     /// Returns the id for a new operation.

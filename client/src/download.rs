@@ -28,6 +28,7 @@ use crate::error::ClientError;
 use crate::flow::Pacer;
 use crate::memory::{MemoryBudget, MemoryPermit, TransferMemory};
 use crate::settings::{PARALLEL_DEFAULT, PARALLEL_MAX};
+use crate::source::Source;
 use bytes::Bytes;
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId};
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX};
@@ -248,6 +249,17 @@ impl AsyncRead for FileReader {
             buffer.put_slice(&piece);
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+/// The error of a read wraps a [`ClientError`].
+impl Source for FileReader {
+    fn size(&self) -> Option<u64> {
+        Some(self.remaining)
+    }
+
+    async fn read(&mut self, max: usize) -> io::Result<Bytes> {
+        Ok(self.next_up_to(max).await.map_err(io::Error::other)?.unwrap_or_default())
     }
 }
 

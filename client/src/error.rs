@@ -13,7 +13,7 @@ use dfs_core::range::BeyondEnd;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
+use dfs_core::wire::metadata::{BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
@@ -187,11 +187,35 @@ pub enum ErrorKind {
     Changed,
 }
 
+impl ErrorKind {
+    fn of_bucket(refusal: &BucketRefusal) -> ErrorKind {
+        use BucketRefusal as Rule;
+        match refusal {
+            Rule::NoSuchBucket | Rule::NoSuchVersion | Rule::NoSuchUpload | Rule::NoSuchAccessKey => {
+                ErrorKind::NotFound
+            }
+            Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
+            Rule::Denied | Rule::Locked => ErrorKind::Denied,
+            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom => ErrorKind::Quota,
+            _ => ErrorKind::Refused,
+        }
+    }
+}
+
 impl ClientError {
     /// Returns true if a commit has failed for good, but would succeed with a new upload of the same bytes.
     #[must_use]
     pub fn needs_new_upload(&self) -> bool {
         matches!(self, ClientError::Refused(Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined))
+    }
+
+    /// Returns the rule of buckets, objects or access keys that has refused the request, if that is the error.
+    #[must_use]
+    pub fn bucket_refusal(&self) -> Option<&BucketRefusal> {
+        match self {
+            ClientError::Refused(Refusal::Bucket(refusal)) => Some(refusal),
+            _ => None,
+        }
     }
 
     /// Returns the [`ErrorKind`] of this error, which says what a caller can do.
@@ -212,6 +236,7 @@ impl ClientError {
                 ErrorKind::Quota
             }
             ClientError::Refused(Refusal::DisksFull { .. }) => ErrorKind::Storage,
+            ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
             | ClientError::Name(_)
@@ -299,6 +324,9 @@ impl Subject<'_> {
             Subject::File(target) | Subject::Move { from: target, .. } => Some(target.clone()),
             Subject::Upload(UploadTarget::Inode(inode))
             | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => Some(FileTarget::Inode(*inode)),
+            Subject::Commit(Commit { target: CommitTarget::Object(object), base: None, .. }) => {
+                Some(FileTarget::Path(object.key.path()))
+            }
             Subject::Commit(commit) => commit.base.map(FileTarget::Revision),
             Subject::Cluster | Subject::Upload(_) | Subject::NewName(_) => None,
         }
@@ -313,6 +341,8 @@ impl Subject<'_> {
             | Subject::Move { to: path, .. } => path.name.clone(),
             Subject::Upload(UploadTarget::Inode(inode) | UploadTarget::Nameless(inode))
             | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => FileName::of_nameless(*inode),
+            Subject::Commit(Commit { target: CommitTarget::Object(object), .. }) => object.key.name.clone(),
+            Subject::Commit(Commit { target: CommitTarget::Part(part), .. }) => part.upload.key.name.clone(),
             Subject::Commit(_) | Subject::Cluster | Subject::File(_) => FileName::of_nameless(InodeId(0)),
         }
     }
@@ -378,6 +408,7 @@ fn unreachable(tried: &[HostAddress], cause: &CallError) -> String {
 fn refused(refusal: &Refusal) -> String {
     match refusal {
         Refusal::AccessDenied { .. }
+        | Refusal::Bucket(_)
         | Refusal::DisksFull { .. }
         | Refusal::NotObserver { .. }
         | Refusal::UserExists { .. }

@@ -3,34 +3,40 @@
 use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
 use dfs_core::id::ClusterIdentity;
-use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS, PURGE_DELAY_MS};
+use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{Leadership, ShowTime};
+use dfs_core::wire::metadata::{ForwardRequest, Leadership, ServeSigned, ShowTime, Signer};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Stopwatch};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 const TIME_KEPT: Duration = Duration::from_millis(CLUSTER_TIME_KEPT_MS);
-/// For how long an upload waits until the trash of its quota is freed.
-const TRASH_PATIENCE: Duration = Duration::from_millis(3 * PURGE_DELAY_MS);
 
-/// Sends requests to the metadata leader. All operations of a client share one `LeaderClient`.
-#[derive(Debug)]
+/// Sends requests to the metadata leader. Clones share the search for the leader, and the cluster time.
+#[derive(Clone, Debug)]
 pub(crate) struct LeaderClient {
-    leader: MetadataLeader,
+    leader: Arc<MetadataLeader>,
     settings: ClientSettings,
     scope: Scope,
     endpoint: Endpoint,
+    time: Arc<KnownTime>,
+    /// If present, each request is sent inside a [`ServeSigned`].
+    pub(crate) signer: Option<Signer>,
+}
+
+#[derive(Debug, Default)]
+struct KnownTime {
     /// The last known cluster time, when it was requested, and the history of the metadata then. A recovery begins another
     /// history, and advances the time.
-    time: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
+    last: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
     /// Held while the time is requested in advance. Nobody waits for it.
     refreshing: tokio::sync::Mutex<()>,
 }
@@ -47,12 +53,12 @@ impl LeaderClient {
             total: Duration::from_millis(METADATA_WORK_MS),
         };
         LeaderClient {
-            leader: MetadataLeader::new(endpoint.clone(), seeds, patience),
+            leader: Arc::new(MetadataLeader::new(endpoint.clone(), seeds, patience)),
             scope,
             endpoint,
             settings,
-            time: Mutex::default(),
-            refreshing: tokio::sync::Mutex::default(),
+            time: Arc::default(),
+            signer: None,
         }
     }
 
@@ -60,7 +66,14 @@ impl LeaderClient {
     /// `subject`.
     pub(crate) async fn ask<R: Request>(&self, request: &R, subject: Subject<'_>) -> Result<R::Reply, ClientError> {
         let began = self.scope.stopwatch();
-        let reply = self.leader.call(request, |cause| self.patience(cause)).await;
+        let patience = |cause: &CallError| self.patience(cause);
+        let reply = match &self.signer {
+            None => self.leader.call(request, patience).await,
+            Some(signer) => {
+                let signed = ServeSigned { signer: signer.clone(), request: ForwardRequest::new(request) };
+                self.leader.call_enclosed(&signed, patience).await
+            }
+        };
         reply.map_err(|cause| self.error(cause, subject, &began))
     }
 
@@ -82,21 +95,21 @@ impl LeaderClient {
         if self.known_time(TIME_KEPT / 2).is_some() {
             return Ok(());
         }
-        match self.refreshing.try_lock() {
+        match self.time.refreshing.try_lock() {
             Ok(_refreshing) => Box::pin(self.request_time()).await.map(drop),
             Err(_) => Ok(()),
         }
     }
 
     fn known_time(&self, age_max: Duration) -> Option<ClusterTime> {
-        let (time, since, cluster) = (*self.time.lock())?;
+        let (time, since, cluster) = (*self.time.last.lock())?;
         (cluster == self.endpoint.cluster() && since.elapsed() < age_max).then_some(time)
     }
 
     async fn request_time(&self) -> Result<ClusterTime, ClientError> {
         let now = Instant::now();
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
-        *self.time.lock() = Some((time, now, self.endpoint.cluster()));
+        *self.time.last.lock() = Some((time, now, self.endpoint.cluster()));
         Ok(time)
     }
 
@@ -112,7 +125,7 @@ impl LeaderClient {
             CallError::Refused(Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) | Refusal::DisksFull { .. }) => {
                 self.settings.too_few_nodes_timeout
             }
-            CallError::Refused(Refusal::TrashFull) => TRASH_PATIENCE,
+            CallError::Refused(Refusal::TrashFull) => self.settings.trash_timeout,
             _ if self.leader.was_reached() => self.settings.operation_timeout,
             _ => self.settings.connect_timeout,
         }

@@ -33,7 +33,9 @@
 //! Deliberately absent: actors, databases, and everything that only the command line needs.
 
 mod access;
+mod access_key;
 mod admin;
+mod bucket;
 mod client;
 pub mod cluster;
 mod context;
@@ -46,6 +48,7 @@ mod hedging;
 mod leader;
 mod listing;
 mod memory;
+mod object;
 mod peer_health;
 mod progress;
 mod removal;
@@ -62,13 +65,16 @@ mod verification;
 mod writer;
 
 pub use access::{Grants, Users};
+pub use access_key::AccessKeys;
 pub use admin::{Admin, ClusterNodes, DrainProgress, MemberDescriptions};
+pub use bucket::Buckets;
 pub use client::Client;
 pub use copying::CopiedFiles;
 pub use download::{DownloadRequest, FileReader, FileSnapshot, SpanKind};
 pub use error::{ClientError, ErrorKind, TransferFailure};
 pub use listing::Listing;
 pub use memory::TransferMemory;
+pub use object::Objects;
 pub use progress::{AlreadyStored, Progress};
 pub use removal::Removal;
 pub use restoring::{EarlierOperation, Restoration, RestoreScope};
@@ -86,6 +92,6 @@ pub use dfs_core::name::{FileName, NameBytes};
 pub use dfs_core::range::ByteRange;
 pub use dfs_core::time::WallTime;
 pub use dfs_core::unit::ChunkSize;
-pub use dfs_core::wire::metadata::{FileInfo, FilePath, FileTarget, Principal, Right, Rights};
+pub use dfs_core::wire::metadata::{FileInfo, FilePath, FileTarget, Principal, Right, Rights, Signer};
 pub use dfs_transport::identity::Identity;
 pub use dfs_transport::world::World;

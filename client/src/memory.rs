@@ -6,16 +6,19 @@ use dfs_transport::world::Killed;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A limit of 64 MiB on the memory that several transfers use together. Clones share the same limit.
+/// A limit on the memory that several transfers use together; 64 MiB by default. Clones share the same limit.
 #[derive(Clone, Debug)]
-pub struct TransferMemory(Arc<Semaphore>);
+pub struct TransferMemory {
+    free: Arc<Semaphore>,
+    blocks: u32,
+}
 
 /// The memory limit of one transfer. Requests for memory are granted in the order in which they arrive.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     own: Arc<Semaphore>,
     /// A second limit, which this transfer shares with others.
-    shared: Option<Arc<Semaphore>>,
+    shared: Option<TransferMemory>,
 }
 
 /// Memory that is reserved in a [`MemoryBudget`]. Dropping the permit frees the memory.
@@ -27,7 +30,24 @@ pub(crate) struct MemoryPermit {
 
 impl Default for TransferMemory {
     fn default() -> TransferMemory {
-        TransferMemory(Arc::new(Semaphore::new(blocks(CLIENT_IN_FLIGHT_BYTES) as usize)))
+        TransferMemory::new(CLIENT_IN_FLIGHT_BYTES)
+    }
+}
+
+impl TransferMemory {
+    /// Creates a limit of `bytes` bytes. A chunk that is larger is transferred alone.
+    #[must_use]
+    pub fn new(bytes: usize) -> TransferMemory {
+        let blocks = blocks(bytes).max(1);
+        TransferMemory { free: Arc::new(Semaphore::new(blocks as usize)), blocks }
+    }
+
+    async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).acquire_many_owned(blocks(bytes).min(self.blocks)).await.ok()
+    }
+
+    fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_many_owned(blocks(bytes).min(self.blocks)).ok()
     }
 }
 
@@ -41,14 +61,14 @@ impl MemoryBudget {
 
     /// Adds a second limit, `memory`, which this transfer shares with others.
     pub(crate) fn within(self, memory: Option<&TransferMemory>) -> MemoryBudget {
-        MemoryBudget { shared: memory.map(|memory| Arc::clone(&memory.0)), ..self }
+        MemoryBudget { shared: memory.cloned(), ..self }
     }
 
     /// Waits until `bytes` bytes of memory are free, and reserves them.
     pub(crate) async fn take(&self, bytes: usize) -> Result<MemoryPermit, Killed> {
         let own = Arc::clone(&self.own).acquire_many_owned(blocks(bytes)).await.map_err(|_| Killed)?;
         let shared = match &self.shared {
-            Some(shared) => Some(Arc::clone(shared).acquire_many_owned(blocks(bytes)).await.map_err(|_| Killed)?),
+            Some(shared) => Some(shared.take(bytes).await.ok_or(Killed)?),
             None => None,
         };
         Ok(MemoryPermit { _own: own, _shared: shared })
@@ -58,7 +78,7 @@ impl MemoryBudget {
     pub(crate) fn try_take(&self, bytes: usize) -> Option<MemoryPermit> {
         let own = Arc::clone(&self.own).try_acquire_many_owned(blocks(bytes)).ok()?;
         let shared = match &self.shared {
-            Some(shared) => Some(Arc::clone(shared).try_acquire_many_owned(blocks(bytes)).ok()?),
+            Some(shared) => Some(shared.try_take(bytes)?),
             None => None,
         };
         Some(MemoryPermit { _own: own, _shared: shared })

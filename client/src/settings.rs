@@ -1,7 +1,7 @@
 //! The timeouts, the bandwidth and the local address of a client.
 
 use dfs_core::id::ClusterId;
-use dfs_core::limit::COMMIT_WAIT_MS;
+use dfs_core::limit::{COMMIT_WAIT_MS, PURGE_DELAY_MS};
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -14,6 +14,8 @@ pub struct ClientSettings {
     pub listen: Option<SocketAddr>,
     /// The id of the cluster. If present, the client refuses nodes of other clusters that have the same authority.
     pub cluster: Option<ClusterId>,
+    /// The maximum UDP payload to try, in bytes. `None` uses the default of the transport.
+    pub max_udp_payload: Option<u16>,
     /// Limit on the contents of files that all transfers together send per second, and on those that they receive.
     pub bytes_per_second_max: Option<NonZeroU64>,
     /// Timeout of a request while no metadata node has ever responded to this client.
@@ -24,6 +26,8 @@ pub struct ClientSettings {
     pub operation_timeout: Duration,
     /// How long to retry a request while too few storage nodes are available for a write.
     pub too_few_nodes_timeout: Duration,
+    /// How long a request waits until the trash of a quota is freed.
+    pub trash_timeout: Duration,
     /// How long a commit waits while repair makes no progress with uploaded chunks that have lost copies.
     pub repair_timeout: Duration,
     /// How long a storage node may be silent during a write before the client uses another node. The client also
@@ -47,10 +51,12 @@ impl Default for ClientSettings {
         ClientSettings {
             listen: None,
             cluster: None,
+            max_udp_payload: None,
             bytes_per_second_max: None,
             connect_timeout: Duration::from_secs(5),
             operation_timeout: Duration::from_secs(30),
             too_few_nodes_timeout: Duration::from_secs(5),
+            trash_timeout: Duration::from_millis(3 * PURGE_DELAY_MS),
             repair_timeout: Duration::from_millis(COMMIT_WAIT_MS),
             write_patience: Duration::from_millis(750),
             stall_timeout: Duration::from_secs(5),

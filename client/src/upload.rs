@@ -87,6 +87,7 @@ impl<'a, S: Source> Stager<'a, S> {
     pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
         let request = StageRequest { parallel: request.parallel.clamp(1, PARALLEL_MAX), ..request };
         let (said, budget) = (source.size(), MemoryBudget::new(request.chunk_size, request.parallel + AHEAD));
+        let budget = budget.within(request.memory.as_ref());
         let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size, budget);
         Stager { client, request, said, chunker: Some(chunker), small: None, opened: None }
     }
@@ -94,6 +95,11 @@ impl<'a, S: Source> Stager<'a, S> {
     /// Returns true if [`Stager::stage`] can be called once more after it has succeeded.
     pub(crate) fn can_stage_again(&self) -> bool {
         self.small.is_some()
+    }
+
+    /// Returns the request that aborts the open upload, once there is one.
+    pub(crate) fn opened(&self) -> Option<AbortUpload> {
+        self.opened
     }
 
     /// Uploads the source. A second call uploads a small source like a large one.

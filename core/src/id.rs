@@ -326,16 +326,18 @@ pub enum Role {
     Client,
     /// A client that can also change the cluster: its settings and its nodes.
     Admin,
+    /// An S3 gateway. It has no rights of its own: each of its requests names the access key of a user.
+    Gateway,
 }
 
 impl Role {
     /// All roles, in the order of their encoding in messages.
-    pub const ALL: [Role; 4] = [Role::Metadata, Role::Storage, Role::Client, Role::Admin];
+    pub const ALL: [Role; 5] = [Role::Metadata, Role::Storage, Role::Client, Role::Admin, Role::Gateway];
 
     /// Returns true for the roles that use the cluster, and false for those of its nodes.
     #[must_use]
     pub fn is_client(self) -> bool {
-        matches!(self, Role::Client | Role::Admin)
+        matches!(self, Role::Client | Role::Admin | Role::Gateway)
     }
 
     /// Returns the role as written in certificates and settings, such as `storage`.
@@ -346,6 +348,7 @@ impl Role {
             Role::Storage => "storage",
             Role::Client => "client",
             Role::Admin => "admin",
+            Role::Gateway => "gateway",
         }
     }
 }
@@ -363,7 +366,7 @@ impl FromStr for Role {
         Role::ALL.into_iter().find(|role| role.word() == text).ok_or_else(|| InvalidId {
             kind: "role",
             text: text.to_owned(),
-            expected: "metadata, storage, client or admin",
+            expected: "metadata, storage, gateway, client or admin",
         })
     }
 }
@@ -405,7 +408,8 @@ impl FromStr for NodeName {
             let (role, id) = text.split_once('-')?;
             let name = NodeName { role: role.parse().ok()?, id: id.parse().ok()? };
             // Refuses `metadata-01` and `metadata-+1`, so that each node has only one name.
-            (!name.role.is_client() && name.id.0 > 0 && name.to_string() == text).then_some(name)
+            let is_node = !matches!(name.role, Role::Client | Role::Admin);
+            (is_node && name.id.0 > 0 && name.to_string() == text).then_some(name)
         };
         let expected = "a name such as metadata-1 or storage-2";
         read().ok_or_else(|| InvalidId { kind: "node name", text: text.to_owned(), expected })
@@ -423,7 +427,7 @@ mod tests {
         assert!("+0000000000000000000000000000001".parse::<ClusterId>().is_err());
         assert_eq!("42".parse(), Ok(NodeId(42)));
         assert_eq!("storage".parse(), Ok(Role::Storage));
-        assert!("gateway".parse::<Role>().is_err());
+        assert!("proxy".parse::<Role>().is_err());
     }
 
     #[test]

@@ -3,6 +3,10 @@
 //! These values are part of the protocol or of a storage format. The values that an operator can change are in
 //! [`crate::settings`].
 
+mod object;
+
+pub use object::*;
+
 use crate::backoff::Backoff;
 use std::ops::RangeInclusive;
 
@@ -76,7 +80,7 @@ pub const MERGE_PAUSE_MAX_MS: u64 = 10_000;
 /// Maximum size that an edit can give a file, in bytes: 256 TiB.
 pub const EDITED_FILE_BYTES_MAX: u64 = 1 << 48;
 /// Maximum size of all extended attributes of a file or directory, with their names, in bytes. The same as in ext4.
-pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 4096;
+pub const EXTENDED_ATTRIBUTES_BYTES_MAX: usize = 8192;
 /// Maximum number of chunk groups in one page of a file's chunk locations.
 pub const LOCATE_PAGE_MAX: usize = 64;
 /// Maximum number of storage nodes with problems that a cluster summary lists.
@@ -138,8 +142,8 @@ pub const RECENT_WRITES_MAX: usize = 256 * 1024;
 pub const DROPPED_COPIES_MAX: usize = 256;
 /// Time for which deleted and replaced files can be restored even if storage nodes have little free space, in milliseconds.
 pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
-/// Time without progress after which an upload expires if storage nodes have little free space, in milliseconds. A slow
-/// upload reports its progress seldom.
+/// Time without progress after which an upload expires if storage nodes have little free space, or if a gateway has opened it,
+/// in milliseconds. A slow upload reports its progress seldom.
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
 /// Time for which readers keep the bytes that edits and merges have displaced, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;

@@ -6,7 +6,7 @@
 //! chosen storage nodes. `apply` checks these values.
 //!
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `replica`, `access`, `upkeep`, `log`.
+//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `access`, `upkeep`, `log`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
 //!
@@ -20,7 +20,8 @@
 //! **No scans.** An entry looks up single keys. Until the key-value store has compacted them, a scan passes over all keys
 //! that were deleted in its range, so the cost of an entry would depend on earlier ones. Therefore directories count
 //! their entries, and the first key of each queue is remembered. Exceptions are short ranges: the extents that a commit
-//! changes, the links of one file, the users of one blob, the files of one session, and the removals of one name.
+//! changes, the links of one file, the users of one blob, the files of one session, the removals of one name, the versions
+//! of one object, and the parts of one multipart upload.
 //!
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
@@ -32,6 +33,7 @@ mod commit;
 mod inode;
 pub mod inspect;
 mod log;
+mod object;
 mod record;
 mod replica;
 mod session;
@@ -50,6 +52,7 @@ pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
+pub use cluster::access_key::{AddAccessKey, access_key};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::membership::{Initialise, RegisterNode};
@@ -72,8 +75,9 @@ pub use replica::surplus::UncountCopies;
 pub use session::lifetime::all_sessions;
 pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
 pub use tree::usage::WriteLimits;
+pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};
 
-/// The key of the secret from which the keys of storage nodes are derived. Backups do not contain this record.
-pub const SECRET_KEY: [u8; 1] = [state::TOKEN_SECRET.number()];
+/// The key of the secrets from which the keys of storage nodes and of users are derived. Backups do not contain this record.
+pub const SECRET_KEY: [u8; 1] = [state::SECRETS.number()];

@@ -7,12 +7,15 @@
 //! is logged or stored contains a type of `wire`. If only the protocol has to change, add a type there, and convert it.
 
 pub(crate) mod access;
+pub(crate) mod access_key;
 pub(crate) mod attribute;
+pub(crate) mod bucket;
 pub(crate) mod cluster;
 pub(crate) mod commit;
 pub(crate) mod directory;
 pub(crate) mod entry;
 pub(crate) mod event;
+pub(crate) mod object;
 pub(crate) mod path;
 pub(crate) mod quota;
 pub(crate) mod replica;
@@ -23,12 +26,15 @@ pub(crate) mod session;
 pub(crate) mod upload;
 
 pub use access::*;
+pub use access_key::*;
 pub use attribute::*;
+pub use bucket::*;
 pub use cluster::*;
 pub use commit::*;
 pub use directory::*;
 pub use entry::*;
 pub use event::*;
+pub use object::*;
 pub use path::*;
 pub use quota::*;
 pub use replica::*;

@@ -7,7 +7,7 @@
 
 use crate::id::{Epoch, NodeId};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
-use crate::model::{QuotaExcess, Right};
+use crate::model::{BucketRefusal, QuotaExcess, Right};
 use crate::name::NameBytes;
 use crate::quorum::DomainShortage;
 use crate::range::FileSpan;
@@ -362,6 +362,9 @@ pub enum Refusal {
     /// The user of a session has lost the rights for its locks on a file, and the session has not released the file since.
     #[error("the lock on this file has ended with the right that it needed")]
     LockLost,
+    /// A rule of buckets, objects or access keys forbids the request.
+    #[error(transparent)]
+    Bucket(#[from] BucketRefusal),
 }
 
 impl Refusal {

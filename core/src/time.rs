@@ -60,6 +60,16 @@ impl From<FileTime> for SystemTime {
     }
 }
 
+/// The number of milliseconds in a day.
+pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+impl From<FileTime> for WallTime {
+    /// Rounds down. A time before 1970 becomes the start of that year.
+    fn from(time: FileTime) -> WallTime {
+        WallTime(u64::try_from(time.0 / 1_000_000).unwrap_or(0))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -176,7 +176,7 @@ fn first_half(mac: Hmac<Sha256>) -> [u8; MAC_BYTES] {
     half
 }
 
-fn hmac(key: &[u8; 32], message: &impl Serialize) -> Hmac<Sha256> {
+pub(crate) fn hmac(key: &[u8; 32], message: &impl Serialize) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key can have any length");
     mac.update(&wire::encode(message));
     mac

@@ -4,6 +4,10 @@
 const CHANGES_MAX: usize = 3;
 /// Number of bytes from which a message is generated.
 const MESSAGE_BYTES: usize = 4096;
+/// A text with its length, which is valid as any name or secret.
+const WORD: &[u8] = b"\x08anything";
+/// A word is at one of the first places of a message. Most messages end before the last of them.
+const WORD_PLACES: usize = 32;
 
 /// The choices of one run of a target. After the last byte, every choice is zero.
 #[derive(Debug)]
@@ -63,17 +67,21 @@ impl<'b> Input<'b> {
     }
 
     /// Turns all but the next `kept` bytes of the input into mostly zeros and ones. In postcard, these are valid as tags, flags
-    /// and lengths.
+    /// and lengths. Two places get a word, because names and secrets must be text.
     pub(crate) fn take_small_bytes_after(&mut self, kept: usize) -> Vec<u8> {
         let unchanged_below = self.byte() / 2;
+        let word_places = [(); 2].map(|()| self.below(WORD_PLACES));
         let (kept, taken) = self.rest.split_at(kept.min(self.rest.len()));
         self.rest = kept;
-        let small = |pair: &[u8; 2]| match *pair {
-            [choice, byte] if choice < unchanged_below / 4 => byte,
-            [choice, byte] if choice < unchanged_below => byte % 32,
-            [_, byte] => byte % 2,
-        };
-        let mut bytes: Vec<u8> = taken.as_chunks().0.iter().map(small).collect();
+        let mut bytes = Vec::new();
+        for (place, pair) in taken.as_chunks().0.iter().enumerate() {
+            match *pair {
+                _ if word_places.contains(&place) => bytes.extend(WORD),
+                [choice, byte] if choice < unchanged_below / 4 => bytes.push(byte),
+                [choice, byte] if choice < unchanged_below => bytes.push(byte % 32),
+                [_, byte] => bytes.push(byte % 2),
+            }
+        }
         bytes.resize(MESSAGE_BYTES, 0);
         bytes
     }

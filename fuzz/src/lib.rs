@@ -20,6 +20,8 @@ use serde::de::DeserializeOwned;
 pub const INPUT_BYTES_MAX: usize = 1024;
 /// Number of inputs in an ordinary test run.
 const FIXED_INPUTS: usize = 1000;
+/// Number of inputs among which one must be valid. A message with several names is rare.
+const SEARCHED_INPUTS: usize = 50_000;
 /// Number of bytes of an input that choose the changes of a message. The others are the message.
 const CHANGE_BYTES: usize = 48;
 
@@ -39,9 +41,9 @@ macro_rules! run {
     }};
 }
 
-fn fixed_inputs() -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
+fn fixed_inputs(count: usize) -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    (0..FIXED_INPUTS).map(move |_| {
+    (0..count).map(move |_| {
         let mut bytes = [0; INPUT_BYTES_MAX];
         random.fill_bytes(&mut bytes);
         bytes
@@ -54,7 +56,7 @@ fn fixed_inputs() -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
 /// If the decoder accepts or refuses almost all changed encodings. A target that no longer gets past a checksum tests nothing.
 pub fn run_fixed_inputs(target: Target) {
     let (mut accepted, mut refused) = (0, 0);
-    for bytes in fixed_inputs() {
+    for bytes in fixed_inputs(FIXED_INPUTS) {
         let mut input = Input::new(&bytes);
         match (target(&mut input), input.has_changed_bytes()) {
             (true, true) => accepted += 1,
@@ -67,10 +69,10 @@ pub fn run_fixed_inputs(target: Target) {
     println!("{counts}");
 }
 
-/// Returns true if a target's decoder accepts any input of an ordinary test run.
+/// Returns true if a target's decoder accepts any of many fixed inputs.
 #[must_use]
 pub fn accepts_any(target: Target) -> bool {
-    fixed_inputs().any(|bytes| target(&mut Input::new(&bytes)))
+    fixed_inputs(SEARCHED_INPUTS).any(|bytes| target(&mut Input::new(&bytes)))
 }
 
 /// Generates a `T` in postcard, changes it in half of the cases, and decodes it.

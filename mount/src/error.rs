@@ -3,6 +3,7 @@
 use dfs_client::{ClientError, ErrorKind, FileName};
 use dfs_core::name::InvalidName;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::BucketRefusal;
 use rustix::io::Errno;
 use std::io;
 
@@ -91,6 +92,9 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
         ClientError::Refused(Refusal::TooManyLocks) => Errno::NOLCK,
+        ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => Errno::PERM,
+        ClientError::Refused(Refusal::Bucket(BucketRefusal::IsBucket)) => Errno::BUSY,
+        ClientError::Refused(Refusal::Bucket(BucketRefusal::NotEmpty)) => Errno::NOTEMPTY,
         error if error.kind() == ErrorKind::Denied => Errno::ACCESS,
         error => {
             tracing::warn!(%error, "an operation fails with EIO");

@@ -295,7 +295,9 @@ impl FileSystem {
         let directory = self.inode(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
-        if flags & libc::O_EXCL != 0 && !self.volume.settings.defers_exclusive_creates {
+        // In a bucket with versioning, the empty file would be a version.
+        let is_deferred = self.volume.settings.defers_exclusive_creates || file.inode.state.lock().is_sealed;
+        if flags & libc::O_EXCL != 0 && !is_deferred {
             self.volume.synchronise(&file).await?;
         }
         Ok((Entry { attributes_valid: Duration::ZERO, ..self.entry(&file.inode) }, self.opened(file)))

@@ -126,6 +126,9 @@ pub trait ProcessTree: Send + Sync {
 
     /// Returns false if a process certainly has no descriptor of a file.
     fn has_open(&self, process: u32, inode: InodeNumber) -> bool;
+
+    /// Returns true if a process certainly has a descriptor now that can write to the file with this number and name. May block.
+    fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool;
 }
 
 /// The changes of chmod(2), chown(2), truncate(2) or utimensat(2). Absent fields stay as they are.

@@ -1,18 +1,20 @@
 //! What the mount knows about one file or directory. Decides what a reply of the cluster means for it.
 
 mod copy;
+mod draft;
 mod plan;
 mod write_back;
 
 pub use write_back::StoreProgress;
 
 pub use copy::CopiedRange;
+pub use draft::Draft;
 
 use crate::dirty::{DirtyBytes, DirtyRanges};
-use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
+use crate::limit::CACHE_TIME;
 use dfs_client::{FileInfo, FilePath, FileSnapshot, InodeId, Rights, SessionId};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, FileType, ListEntry};
+use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
@@ -62,6 +64,8 @@ pub struct PendingChanges {
     pub replaces: bool,
     /// False as long as all changes are writes with `O_APPEND`.
     pub has_offsets: bool,
+    /// True if the next commit publishes a [`Draft`].
+    pub publishes: bool,
     /// The session on whose locks the changes depend. They are refused once it has ended.
     pub session: Option<SessionId>,
 }
@@ -79,7 +83,7 @@ pub enum Validity {
 
 #[derive(Debug)]
 pub struct InodeState {
-    /// The inode in the cluster. It changes only if the commit of a new file goes to another inode than the reserved one.
+    /// The inode in the cluster. It changes if a new file does not get its reserved id, and when a [`Draft`] is stored.
     pub id: InodeId,
     pub stored: StoredEntry,
     /// The stored attributes.
@@ -96,6 +100,9 @@ pub struct InodeState {
     pub parent: InodeId,
     /// The rights of the mount's user, as last reported. Empty if none were reported yet.
     pub rights: Rights,
+    /// True if it is in a bucket with versioning, as last reported.
+    pub is_sealed: bool,
+    pub draft: Option<Draft>,
     /// True if the cluster did not have the inode at the last request.
     pub is_gone: bool,
     pub handles: u32,
@@ -141,6 +148,8 @@ impl InodeState {
             links: 1,
             parent: id,
             rights: Rights::NONE,
+            is_sealed: false,
+            draft: None,
             is_gone: false,
             handles: 0,
             writers: 0,
@@ -183,13 +192,19 @@ impl InodeState {
         matches!(self.stored, StoredEntry::NewFile(_))
     }
 
+    /// Returns true if the cluster does not have this file under its name yet.
+    pub fn is_local(&self) -> bool {
+        self.is_new() || self.is_unpublished()
+    }
+
     pub fn is_exclusive(&self) -> bool {
-        matches!(self.stored, StoredEntry::NewFile(NewFile { is_exclusive: true, .. }))
+        matches!(self.stored, StoredEntry::NewFile(NewFile { is_exclusive: true, .. })) || self.publishes_exclusively()
     }
 
     /// Returns true if the file has no name, and is not stored yet.
     pub fn is_nameless(&self) -> bool {
-        matches!(self.stored, StoredEntry::NewFile(NewFile { path: None, .. }))
+        let is_nameless = matches!(self.stored, StoredEntry::NewFile(NewFile { path: None, .. }));
+        self.draft.as_ref().map_or(is_nameless, |draft| draft.path.is_none())
     }
 
     /// Returns the name that the first commit gives to the file.
@@ -202,7 +217,7 @@ impl InodeState {
     }
 
     pub fn has_changes(&self) -> bool {
-        self.is_new() || self.has_new_bytes()
+        self.is_local() || self.has_new_bytes()
     }
 
     fn has_new_bytes(&self) -> bool {
@@ -266,7 +281,7 @@ impl InodeState {
     /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
     pub fn is_confirmed(&self, now: Instant) -> bool {
         let is_recent = self.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.is_new() || is_recent && self.confirmed > self.doubted_until
+        self.is_local() || is_recent && self.confirmed > self.doubted_until
     }
 
     /// Makes `open` ask the cluster, until a lookup after this time.
@@ -291,7 +306,8 @@ impl InodeState {
     /// an older one after a recovery of the cluster.
     pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant) -> Validity {
         // A commit that was reported as failed may have stored a file that is nameless here.
-        if asked < self.known_since || self.new_path().is_some() || self.is_nameless() && entry.is_none() {
+        let is_local = self.new_path().is_some() || self.is_unpublished();
+        if asked < self.known_since || is_local || self.is_nameless() && entry.is_none() {
             self.doubt_until(asked);
             return Validity::Undecided;
         }
@@ -314,6 +330,12 @@ impl InodeState {
             self.doubt_until(asked);
             Validity::Undecided
         }
+    }
+
+    /// Takes over what a reply allows. A directory never leaves a bucket with versioning.
+    pub fn handle_rules(&mut self, found: &FoundEntry) {
+        let stays_sealed = self.is_sealed && (self.is_directory() || self.draft.is_some());
+        (self.rights, self.is_sealed) = (found.rights, found.is_sealed || stays_sealed);
     }
 
     /// Handles the reply to a change of the attributes or names by this mount. Returns the time of the change.
@@ -387,6 +409,7 @@ impl InodeState {
         if let StoredEntry::NewFile(new) = &mut self.stored {
             new.path = None;
         }
+        self.draft.iter_mut().for_each(|draft| draft.path = None);
         self.removals += u64::from(self.is_directory());
         self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
         self.expire(now);
@@ -435,7 +458,7 @@ impl InodeState {
     /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
     /// has at their commit, so they cannot share one with changes at offsets.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let is_shared = !self.is_exclusive() && !self.pending.replaces && !self.is_nameless();
+        let is_shared = !self.is_exclusive() && !self.pending.replaces && !self.is_nameless() && self.draft.is_none();
         self.is_frozen() || is_shared && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
@@ -460,14 +483,6 @@ impl InodeState {
         self.pending.dirty.truncate(size);
         self.pending.has_offsets = true;
         self.modify(now);
-    }
-
-    /// Returns the written bytes if their upload should start now, with a write at `offset`. Streamed bytes are lost if their
-    /// upload fails, so this is only for bytes that extend the file or continue a stream.
-    pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
-        let run = self.pending.dirty.run().filter(|run| run.end == offset && offset - run.start >= STREAM_BYTES_MIN)?;
-        let is_new_data = run.start >= self.base_size() || Some(run.start) == self.stream_end;
-        (is_new_data && !self.is_nameless() && self.store_error().is_none()).then_some(run)
     }
 
     /// Frees the memory of the list of extents. The next read requests it again.

@@ -6,6 +6,7 @@
 mod attribute;
 mod commit;
 mod copy;
+mod draft;
 mod handle;
 mod hole;
 mod listing;
@@ -104,7 +105,7 @@ impl Volume {
         client.admin().who_leads().await?;
         let (target, asked) =
             (settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into), Instant::now());
-        let FoundEntry { entry, rights } = client.tree().find_with_rights(target.clone()).await?;
+        let FoundEntry { entry, rights, is_sealed } = client.tree().find_with_rights(target.clone()).await?;
         let can_change = rights.has(Right::Write) && !settings.is_read_only;
         let mut root = match (entry, &settings.prefix) {
             // Otherwise the mounted directory would disappear with its last file.
@@ -117,7 +118,7 @@ impl Volume {
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
-        root.rights = rights;
+        (root.rights, root.is_sealed) = (rights, is_sealed);
         let (live, mut inodes) = (LiveInodes::new(root.id), InodeCache::new(settings.inode_cache_bytes));
         inodes.remember(&live.create(root), 1);
         Ok(Arc::new(Volume {

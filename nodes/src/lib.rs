@@ -1,13 +1,14 @@
 //! Builds and runs complete nodes: their settings, their actors (independent components), and the restart of failed
 //! actors.
 //!
-//! [`start`] is the only way to create a node. Production, tests and simulation call it with different
-//! [`Environment`]s.
+//! [`start`] is the only way to create a metadata or storage node. Production, tests and simulation call it with different
+//! [`Environment`]s. An S3 gateway has neither actors nor a disk; [`GatewayNode`] runs one.
 //!
 //! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the settings file.
 
 pub mod environment;
 pub mod fault;
+mod gateway;
 mod metrics;
 pub mod node;
 mod parts;
@@ -21,7 +22,9 @@ pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
 pub use dfs_engine::raft::{InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource};
+pub use dfs_gateway::ACCESS_TARGET;
 pub use environment::{Environment, EnvironmentError, Machine};
+pub use gateway::{GatewayError, GatewayNode};
 pub use node::{InitialiseCluster, Node, StartError, start};
 pub use process::usage as process_usage;
 pub use recovery::{check_backup, find_backup, recover};

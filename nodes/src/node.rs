@@ -169,7 +169,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
 async fn is_empty(world: &World, role: Role, disk: Arc<dyn Disk>) -> Result<bool, StartError> {
     let directory = match role {
         Role::Metadata => raft::DIRECTORY,
-        Role::Storage | Role::Client | Role::Admin => chunk_store::DIRECTORY,
+        Role::Storage | Role::Client | Role::Admin | Role::Gateway => chunk_store::DIRECTORY,
     };
     match world.scope.blocking(move || disk.list(directory)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),

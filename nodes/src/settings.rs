@@ -8,12 +8,14 @@
 //! `dfs_core::settings`. Initialising a cluster is a command, not a setting.
 
 mod error;
+mod gateway;
 mod layer;
 mod log_filter;
 mod value;
 
 pub use dfs_engine::key_value::fjall::CACHE_DEFAULT;
 pub use error::{Origin, SettingsError};
+pub use gateway::GatewaySettings;
 pub use layer::{SettingsFile, Sources};
 pub use log_filter::LogFilter;
 
@@ -24,7 +26,7 @@ use dfs_transport::address::HostAddress;
 use layer::Layers;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use value::Value;
 
 /// The description of one setting of a node, for help texts and error messages.
@@ -33,7 +35,7 @@ pub struct Setting {
     /// The name of the setting in the settings file, such as `log_level`. The flag is then `--log-level`, and the
     /// environment variable `DFS_LOG_LEVEL`.
     pub key: &'static str,
-    /// The node roles (metadata, storage) that have this setting.
+    /// The node roles (metadata, storage, gateway) that have this setting.
     pub roles: &'static [Role],
     /// The default value of the setting, or a description of it.
     pub default: &'static str,
@@ -44,6 +46,8 @@ pub struct Setting {
 }
 
 const NODES: &[Role] = &[Role::Metadata, Role::Storage];
+const ALL: &[Role] = &[Role::Metadata, Role::Storage, Role::Gateway];
+const GATEWAYS: &[Role] = &[Role::Gateway];
 const DOMAIN: &str = "up to 63 letters, digits and -_.:";
 const REQUIRED: &str = "none; must be set";
 
@@ -61,25 +65,25 @@ const SNAPSHOT_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
 /// The default minimum number of Raft log entries between two snapshots.
 pub const SNAPSHOT_ENTRIES_DEFAULT: u64 = 20_000;
 
-/// All settings of metadata and storage nodes, in the order of the documentation.
+/// All settings of metadata nodes, storage nodes and gateways, in the order of the documentation.
 #[rustfmt::skip]
 pub const SETTINGS: &[Setting] = &[
-    Setting { key: "node", roles: NODES, default: REQUIRED, bounds: "1 to 2^64 - 1",
+    Setting { key: "node", roles: ALL, default: REQUIRED, bounds: "1 to 2^64 - 1",
         about: "number of this node within its role, as in its certificate" },
-    Setting { key: "listen", roles: NODES, default: REQUIRED, bounds: "IP address and UDP port, such as 0.0.0.0:7001",
+    Setting { key: "listen", roles: ALL, default: REQUIRED, bounds: "IP address and UDP port (TCP for a gateway), such as 0.0.0.0:7001",
         about: "address to listen on" },
     Setting { key: "advertise", roles: NODES, default: "the listen address",
         bounds: "IP address and UDP port; not a wildcard address, not port 0",
         about: "address that other nodes and clients use for this node" },
     Setting { key: "data", roles: NODES, default: REQUIRED, bounds: "path of a directory; created if it does not exist",
         about: "data directory; only one process at a time can use it" },
-    Setting { key: "ca", roles: NODES, default: REQUIRED, bounds: "path of a PEM file",
+    Setting { key: "ca", roles: ALL, default: REQUIRED, bounds: "path of a PEM file",
         about: "certificate of the authority that all nodes and clients of the cluster share" },
-    Setting { key: "certificate", roles: NODES, default: REQUIRED, bounds: "path of a PEM file",
+    Setting { key: "certificate", roles: ALL, default: REQUIRED, bounds: "path of a PEM file",
         about: "certificate of this node" },
-    Setting { key: "key", roles: NODES, default: REQUIRED, bounds: "path of a PEM file of mode 0600",
+    Setting { key: "key", roles: ALL, default: REQUIRED, bounds: "path of a PEM file of mode 0600",
         about: "private key of this node's certificate" },
-    Setting { key: "metadata", roles: NODES, default: "none; must be set for storage nodes",
+    Setting { key: "metadata", roles: ALL, default: "none; must be set for storage nodes and gateways",
         bounds: "one or more IP addresses or host names with ports; a list in the file, separated by commas elsewhere",
         about: "addresses of metadata nodes; one reachable node is enough" },
     Setting { key: "reserve_bytes", roles: &[Role::Storage], default: "1GiB or 5 % of the file system, whichever is more",
@@ -95,17 +99,34 @@ pub const SETTINGS: &[Setting] = &[
         about: "minimum number of log entries between snapshots; the log must also be as large as the last snapshot" },
     Setting { key: "cache_bytes", roles: NODES, default: "64MiB", bounds: "size such as 256MiB, at least 1MiB",
         about: "memory for recently read parts of the node's database (file metadata, or the index of chunks)" },
-    Setting { key: "max_udp_payload_bytes", roles: NODES, default: "16000", bounds: "1200 to 65000",
+    Setting { key: "max_udp_payload_bytes", roles: ALL, default: "16000", bounds: "1200 to 65000",
         about: "largest UDP payload to try; smaller limits of a path are detected" },
-    Setting { key: "metrics_listen", roles: NODES, default: "loopback and the port number of listen; off if that is in use",
+    Setting { key: "metrics_listen", roles: ALL, default: "loopback and the port number of listen; off if that is in use, and for a gateway",
         bounds: "IP address and TCP port, such as 10.0.0.1:9100; or off",
         about: "address of the Prometheus endpoint (HTTP, no authentication)" },
-    Setting { key: "log_level", roles: NODES, default: "info",
+    Setting { key: "log_level", roles: ALL, default: "info",
         bounds: "error, warn, info, debug or trace; or a list such as info,dfs_actors=debug", about: "log level" },
-    Setting { key: "log_format", roles: NODES, default: "text", bounds: "text or json",
+    Setting { key: "log_format", roles: ALL, default: "text", bounds: "text or json",
         about: "format of the log on standard error, one event per line" },
     Setting { key: "audit_log", roles: &[Role::Metadata], default: "none", bounds: "path of a file",
         about: "file that gets one line of JSON for each change and each refused request" },
+    Setting { key: "tls_certificate", roles: GATEWAYS, default: "none; the gateway serves HTTP", bounds: "path of a PEM file",
+        about: "certificate chain for HTTPS; read again every 2 s" },
+    Setting { key: "tls_key", roles: GATEWAYS, default: "none", bounds: "path of a PEM file",
+        about: "private key of tls_certificate" },
+    Setting { key: "allow_http", roles: GATEWAYS, default: "false", bounds: "true or false",
+        about: "serve HTTP without TLS on an address other than loopback, such as behind a proxy" },
+    Setting { key: "domains", roles: GATEWAYS, default: "localhost",
+        bounds: "host names without ports; a list in the file, separated by commas elsewhere",
+        about: "domains below which each bucket has a host name, as in photos.s3.example.com" },
+    Setting { key: "region", roles: GATEWAYS, default: "us-east-1", bounds: "up to 63 lower-case letters, digits and hyphens",
+        about: "region that the gateway reports; signatures may name any" },
+    Setting { key: "threads", roles: GATEWAYS, default: "the number of cores, at most 4", bounds: "1 to 64",
+        about: "threads that serve connections" },
+    Setting { key: "memory_bytes", roles: GATEWAYS, default: "256MiB", bounds: "size from 32MiB to 1TiB",
+        about: "memory for all transfers; one user gets half, and a large transfer needs at least 4MiB" },
+    Setting { key: "max_connections", roles: GATEWAYS, default: "2048", bounds: "4 to 1000000",
+        about: "open connections; one user can keep half of them busy" },
 ];
 
 impl Setting {
@@ -238,19 +259,9 @@ impl NodeSettings {
     pub fn load(role: Role, sources: &Sources<'_>) -> Result<NodeSettings, SettingsError> {
         let layers = Layers::read(role, sources)?;
         // `node` is the first setting of the list. It is read first, so that the error for an empty file names it.
-        let node = layers.required("node", |value| value.parse().filter(|node: &NodeId| node.0 > 0))?;
-        let log_format = |value: &Value| match value.text()?.trim() {
-            "text" => Some(LogFormat::Text),
-            "json" => Some(LogFormat::Json),
-            _ => None,
-        };
-        let metrics_listen = |value: &Value| match value.text()?.trim() {
-            "off" => Some(MetricsListen::Off),
-            _ => value.parse().map(MetricsListen::At),
-        };
+        let node = layers.node()?;
         let snapshot_entries = |value: &Value| value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries));
         let cache = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
-        let udp_payload = |value: &Value| value.parse().filter(|bytes| UDP_PAYLOAD_BYTES.contains(bytes));
         let name = |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
         let domain = |key| layers.optional(key, name).map(Option::unwrap_or_default);
         let settings = NodeSettings {
@@ -266,7 +277,7 @@ impl NodeSettings {
                         snapshot_entries: entries.unwrap_or(SNAPSHOT_ENTRIES_DEFAULT),
                     }
                 }
-                Role::Client | Role::Admin => return Err(SettingsError::NotANode),
+                Role::Client | Role::Admin | Role::Gateway => return Err(SettingsError::NotANode),
             },
             node,
             listen: layers.required("listen", Value::parse)?,
@@ -278,14 +289,10 @@ impl NodeSettings {
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,
             cache: layers.optional("cache_bytes", cache)?.unwrap_or(CACHE_DEFAULT),
-            max_udp_payload: layers
-                .optional("max_udp_payload_bytes", udp_payload)?
-                .unwrap_or(UDP_PAYLOAD_BYTES_DEFAULT),
-            metrics_listen: layers.optional("metrics_listen", metrics_listen)?.unwrap_or_default(),
-            log_level: layers
-                .optional("log_level", |value| LogFilter::parse(value.text()?.trim()))?
-                .unwrap_or_default(),
-            log_format: layers.optional("log_format", log_format)?.unwrap_or_default(),
+            max_udp_payload: layers.max_udp_payload()?,
+            metrics_listen: layers.metrics_listen()?,
+            log_level: layers.log_level()?,
+            log_format: layers.log_format()?,
             audit_log: layers.optional_path("audit_log")?,
         };
         settings.check()?;
@@ -319,17 +326,55 @@ impl NodeSettings {
     /// # Errors
     /// [`SettingsError::OtherIdentity`] if the certificate belongs to another node.
     pub fn check_identity(&self, role: Role, name: &str) -> Result<(), SettingsError> {
-        if (role, name.parse()) == (self.role.role(), Ok(self.node)) {
-            return Ok(());
-        }
-        Err(SettingsError::OtherIdentity {
-            certificate: self.certificate.clone(),
-            found_role: role,
-            found_name: name.to_owned(),
-            role: self.role.role(),
-            node: self.node,
-        })
+        check_identity(self.name(), &self.certificate, role, name)
     }
+}
+
+/// The settings that all roles have.
+impl Layers {
+    fn node(&self) -> Result<NodeId, SettingsError> {
+        self.required("node", |value| value.parse().filter(|node: &NodeId| node.0 > 0))
+    }
+
+    fn max_udp_payload(&self) -> Result<u16, SettingsError> {
+        let parse = |value: &Value| value.parse().filter(|bytes| UDP_PAYLOAD_BYTES.contains(bytes));
+        Ok(self.optional("max_udp_payload_bytes", parse)?.unwrap_or(UDP_PAYLOAD_BYTES_DEFAULT))
+    }
+
+    fn metrics_listen(&self) -> Result<MetricsListen, SettingsError> {
+        let parse = |value: &Value| match value.text()?.trim() {
+            "off" => Some(MetricsListen::Off),
+            _ => value.parse().map(MetricsListen::At),
+        };
+        Ok(self.optional("metrics_listen", parse)?.unwrap_or_default())
+    }
+
+    fn log_level(&self) -> Result<LogFilter, SettingsError> {
+        Ok(self.optional("log_level", |value| LogFilter::parse(value.text()?.trim()))?.unwrap_or_default())
+    }
+
+    fn log_format(&self) -> Result<LogFormat, SettingsError> {
+        let parse = |value: &Value| match value.text()?.trim() {
+            "text" => Some(LogFormat::Text),
+            "json" => Some(LogFormat::Json),
+            _ => None,
+        };
+        Ok(self.optional("log_format", parse)?.unwrap_or_default())
+    }
+}
+
+/// Checks that the certificate at this path, which has `role` and `name`, belongs to `node`.
+fn check_identity(node: NodeName, certificate: &Path, role: Role, name: &str) -> Result<(), SettingsError> {
+    if (role, name.parse()) == (node.role, Ok(node.id)) {
+        return Ok(());
+    }
+    Err(SettingsError::OtherIdentity {
+        certificate: certificate.to_owned(),
+        found_role: role,
+        found_name: name.to_owned(),
+        role: node.role,
+        node: node.id,
+    })
 }
 
 /// True if other machines can connect to the address: it is not a wildcard address, and its port is not 0.

@@ -2,6 +2,7 @@
 //! after a failure.
 
 use crate::parts::{NodeParts, RoleParts};
+use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
 use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
@@ -42,7 +43,8 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 4. `SessionWatcher`: ends the sessions that clients no longer renew;
 /// 5. `NamespaceActor`: manages files, and asks the `NodeWatcher` which storage nodes to use;
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
-/// 7. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
+/// 7. `LifecycleActor`: lets objects in buckets expire; no other actor needs it;
+/// 8. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child> {
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
@@ -54,6 +56,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
     let (session_seat, handle) = (namespace.sessions.seat.clone(), namespace.sessions.clone());
     let session_arguments =
         SessionArguments { scope: scope.clone(), raft: raft.clone(), handle, events: events.clone() };
+    let lifecycle_arguments =
+        LifecycleArguments { scope: scope.clone(), raft: raft.clone(), wall_clock: parts.world.wall_clock.clone() };
     let watcher_arguments = WatcherArguments {
         scope,
         handle: namespace.watcher.clone(),
@@ -77,6 +81,7 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
         Child::new("SessionWatcher", &session_seat, move || (SessionWatcher, session_arguments.clone())),
         Child::new("NamespaceActor", &namespace_seat, move || (NamespaceActor, namespace.clone())),
         listener(parts, routes),
+        Child::new("LifecycleActor", &Seat::new(), move || (LifecycleActor, lifecycle_arguments.clone())),
     ]
 }
 

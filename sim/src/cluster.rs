@@ -3,11 +3,13 @@
 //! `dfs_nodes::start` starts the nodes as in production; only their environment is simulated. A certificate authority
 //! on a machine of its own issues all certificates and is then switched off.
 
+mod gateway;
 mod member;
 mod shape;
 mod user;
 
 pub use dfs_core::id::NodeName;
+pub use gateway::Gateway;
 pub use member::Member;
 pub use shape::ClusterShape;
 pub use user::{Rejection, User};
@@ -30,6 +32,7 @@ use dfs_transport::authority::Authority;
 use dfs_transport::identity::Identity;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -73,6 +76,7 @@ pub struct Cluster {
     pub metadata: Vec<Member>,
     /// The storage nodes, sorted by node id.
     pub storage: Vec<Member>,
+    pub gateways: Vec<Rc<Gateway>>,
 }
 
 impl Cluster {
@@ -103,7 +107,7 @@ impl Cluster {
             let settings = settings(role, name.id, machine.socket_address(PORT));
             Ok(Member::new(machine, identity, settings))
         };
-        let ClusterShape { metadata, storage, users, tenants, snapshot_entries } = shape;
+        let ClusterShape { metadata, storage, users, tenants, gateways, snapshot_entries } = shape;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
         let mut metadata = (1..=metadata).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
         let seeds: Vec<HostAddress> = metadata.iter().map(|member| member.settings.listen.into()).collect();
@@ -122,8 +126,15 @@ impl Cluster {
         let admins = known.zip(1..).map(|(known, id)| (Role::Admin, format!("user-{id}"), known));
         let tenants = tenants.iter().map(|name| (Role::Client, (*name).to_owned(), None));
         let users = admins.chain(tenants).map(&mut user).collect::<Result<Vec<_>, _>>()?;
+        let gateway = |id: u64| -> Result<Rc<Gateway>, AnyError> {
+            let (machine, identity) =
+                (world.add_machine(&format!("gateway-{id}")), issue(Role::Gateway, &id.to_string())?);
+            Gateway::start(machine, identity, metadata.iter().map(|member| member.settings.listen).collect())
+                .map(Rc::new)
+        };
+        let gateways = (1..=gateways).map(gateway).collect::<Result<_, _>>()?;
         office.crash(Crash::Process, || {});
-        Ok((Cluster { metadata, storage }, users))
+        Ok((Cluster { metadata, storage, gateways }, users))
     }
 
     /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address
@@ -282,6 +293,7 @@ impl Cluster {
                 Shutdown::Graceful => member.stop().await,
             }
         }
+        self.gateways.iter().for_each(|gateway| gateway.kill());
         drop(self);
         users.iter_mut().for_each(User::crash);
         drop(users);

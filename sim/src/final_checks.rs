@@ -9,6 +9,9 @@ use crate::history::Outcome;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
 use crate::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM};
+use crate::objects::{
+    LOCKED_VERSIONS_STAY, OBJECTS_ARE_LINEARIZABLE, PARTS_ARE_FREED, REVOKED_KEYS_STAY_OUT, VERSIONS_ARE_KEPT,
+};
 use crate::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
 use crate::scenario::NO_TASK_IS_LEFT;
 use crate::sleeper::LATE_RETRIES_CHANGE_NOTHING;
@@ -51,6 +54,11 @@ pub const PROMISES: &[(&str, &str)] = &[
     (REVOKED_USERS_STAY_OUT, "No node serves a removed user or a revoked key."),
     (QUOTAS_HOLD, "No directory grows beyond its quota, not even with a hundred uploads at once."),
     (USAGE_MATCHES_LISTINGS, "The usage that a directory shows is the sum over its listing."),
+    (OBJECTS_ARE_LINEARIZABLE, "Gateways, mounts and plain clients see each key as if there were a single copy."),
+    (VERSIONS_ARE_KEPT, "Each acknowledged version of an object keeps its bytes until a user deletes it."),
+    (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
+    (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
+    (PARTS_ARE_FREED, "No row of a multipart upload stays after it was completed or aborted."),
     (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
     (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),

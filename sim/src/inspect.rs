@@ -9,6 +9,7 @@
 //! its copy yet.
 
 mod metadata_node;
+mod object_tables;
 mod state_tables;
 mod store_reader;
 

@@ -17,6 +17,7 @@ pub mod destroyed_copies;
 mod election_safety;
 mod incarnations_rise;
 mod indexes_match_records;
+mod kept_files_have_rows;
 mod leader_completeness;
 mod locks_exclude_each_other;
 mod log_matching;
@@ -25,6 +26,7 @@ mod one_content_per_record;
 mod quarantined_chunks_are_kept;
 mod repair_keeps_copies;
 mod requests_take_effect_once;
+mod retentions_hold;
 mod state_agreement;
 mod usage_adds_up;
 mod versions_are_immutable;
@@ -91,6 +93,8 @@ fn rules() -> Vec<Rule> {
         rule::<state_agreement::StateAgreement>(),
         rule::<requests_take_effect_once::RequestsTakeEffectOnce>(),
         rule::<name_tree_is_consistent::NameTreeIsConsistent>(),
+        rule::<kept_files_have_rows::KeptFilesHaveRows>(),
+        rule::<retentions_hold::RetentionsHold>(),
         rule::<indexes_match_records::IndexesMatchRecords>(),
         rule::<usage_adds_up::UsageAddsUp>(),
         rule::<locks_exclude_each_other::LocksExcludeEachOther>(),

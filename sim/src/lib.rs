@@ -27,6 +27,7 @@ mod life;
 mod linearizability;
 mod mount;
 mod network;
+mod objects;
 pub mod offload;
 mod operator;
 mod oracle;

@@ -1,4 +1,4 @@
-//! The `life` scenario: users, tenants and two mounts work on a random cluster while random faults come and go.
+//! The `life` scenario: users, tenants, S3 users and mounts work on a random cluster while random faults come and go.
 //!
 //! A run consists of rounds. After each round all faults are undone, and the cluster must become healthy within a limit
 //! of virtual time: all operations end, and all missing copies are made. At the end every file is read, and the history
@@ -11,6 +11,7 @@ use crate::final_checks::{check_every_file, wait_until_replicated};
 use crate::history::Outcome;
 use crate::inspect::InspectionDepth;
 use crate::mount::{LockedCounters, SharedTree};
+use crate::objects::ObjectUsers;
 use crate::operator;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
@@ -68,6 +69,9 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Tenants work slowly, so that they add little to the cost of a run. Most runs have a crowd of uploads and a lock-out.
 const TENANT_PACE: Pace = Pace { pause: Duration::from_secs(8), rare_ppm: 15_000 };
 
+/// Maximum pause of an S3 user between two steps.
+const OBJECT_PAUSE: Duration = Duration::from_secs(8);
+
 /// Virtual time between two checks of the invariants.
 const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 
@@ -118,15 +122,19 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let lockers = try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
     let tenants = Tenants::start(judge, &users.iter().collect::<Vec<_>>(), &mut world.random("first tenants")).await?;
     let tenant_work = tenants.run(world.random("tenants"), &gate, TENANT_PACE);
+    let objects = ObjectUsers::start(judge, &cluster.cluster.gateways).await?;
+    let object_work = objects.run(world.random("objects"), &gate, OBJECT_PAUSE, true);
     let faults = async {
         let outcome = rounds(&mut cluster, judge, &mut random, &plan, &gate, deadline).await;
         gate.is_over.set(true);
         outcome
     };
-    tokio::try_join!(try_join_all(work), programs, lockers, tenant_work, faults)?;
+    tokio::try_join!(try_join_all(work), programs, lockers, tenant_work, object_work, faults)?;
     wait_until_replicated(&cluster, judge).await?;
     tree.finish().await?;
     tenants.finish().await?;
+    objects.finish(&mut world.random("last objects")).await?;
+    cluster.until_parts_are_freed(&shared.oracle).await?;
     if let Some(counters) = counters {
         counters.finish(world.random("last locks")).await?;
     }

@@ -16,7 +16,8 @@ mod model;
 mod workload;
 
 pub use call::{Access, Call, Descriptor, Door, Reply};
-pub use kernel::{LockCall, Program};
+pub use door::mount;
+pub use kernel::{Kernel, LockCall, Program};
 pub use locking::{LOCKS_END, LockedCounters, ONE_HOLDER_COMMITS, OPEN_FILES_STAY};
 
 use crate::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END};

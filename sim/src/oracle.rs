@@ -39,6 +39,8 @@ struct OracleState {
     /// Each content with the file names that it may have: those of its upload and of its moves.
     contents: BTreeMap<ContentId, (BTreeSet<FileName>, Content)>,
     kept: BTreeMap<ContentId, AcknowledgedFile>,
+    /// The versions of objects that a lock protects. They must exist, with or without a name.
+    retained: Vec<AcknowledgedFile>,
     /// For each file name, the number of requests that may remove its file: deletions, overwrites and moves.
     removals: BTreeMap<FileName, Removals>,
 }
@@ -251,6 +253,15 @@ impl Oracle {
 
     pub fn acknowledged_files(&self) -> Vec<AcknowledgedFile> {
         self.0.borrow().kept.values().cloned().collect()
+    }
+
+    /// Records that a version of an object is locked for the rest of the run.
+    pub fn retain(&self, file: AcknowledgedFile) {
+        self.0.borrow_mut().retained.push(file);
+    }
+
+    pub fn retained_files(&self) -> Vec<AcknowledgedFile> {
+        self.0.borrow().retained.clone()
     }
 
     pub fn acknowledged_file(&self, name: &FileName) -> Option<AcknowledgedFile> {

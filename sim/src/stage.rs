@@ -11,6 +11,7 @@ mod losses;
 mod metadata;
 mod mount;
 mod nodes;
+mod objects;
 mod operation;
 mod operator;
 mod repair;

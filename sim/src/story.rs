@@ -20,6 +20,7 @@ mod members;
 mod metadata;
 mod mounts;
 mod names;
+mod objects;
 mod operators;
 mod placement;
 mod random_writes;
@@ -38,6 +39,7 @@ use crate::checked_user::{CheckedUser, SharedRecords};
 use crate::cluster::{Cluster, ClusterShape, Shutdown};
 use crate::final_checks::check_every_file;
 use crate::inspect::InspectionDepth;
+use crate::objects::GATEWAYS;
 use crate::scenario::alive_tasks;
 use crate::stage::Stage;
 use crate::tenants::TENANTS;
@@ -126,6 +128,7 @@ impl Story {
             repair::all(),
             guards::all(),
             tenants::all(),
+            objects::all(),
         ]
         .into_iter()
         .flatten()
@@ -167,6 +170,12 @@ impl Story {
     /// Adds machines for the users who are no administrators.
     fn with_tenants(mut self) -> Story {
         self.shape.tenants = &TENANTS;
+        self
+    }
+
+    /// Adds machines for S3 gateways.
+    fn with_gateways(mut self) -> Story {
+        self.shape.gateways = GATEWAYS;
         self
     }
 

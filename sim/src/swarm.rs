@@ -6,6 +6,7 @@
 use crate::cluster::{ClusterShape, NodeName};
 use crate::fault::{Fault, FaultKind};
 use crate::network::Link;
+use crate::objects::GATEWAYS;
 use crate::random::Random;
 use crate::tenants::TENANTS;
 use dfs_core::id::{NodeId, Role};
@@ -96,7 +97,7 @@ impl RunPlan {
         let keeps_holes = random.chance(200_000);
         let changes_modes = random.chance(300_000);
         RunPlan {
-            shape: ClusterShape { metadata, storage, users, tenants: &TENANTS, snapshot_entries },
+            shape: ClusterShape { metadata, storage, users, tenants: &TENANTS, gateways: GATEWAYS, snapshot_entries },
             link,
             thinking,
             has_reader,

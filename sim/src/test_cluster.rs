@@ -7,6 +7,7 @@ mod damage;
 mod honest_status;
 mod metadata_copy;
 mod partition;
+mod parts;
 mod recovery;
 mod speed;
 
@@ -101,6 +102,8 @@ impl TestCluster {
     /// Adds fault injection to a running cluster.
     #[must_use]
     pub fn new(world: &SimWorld, cluster: Cluster, users: &[User]) -> TestCluster {
+        let gateways = cluster.gateways.iter().map(|gateway| gateway.address());
+        let addresses = users.iter().map(User::address).chain(gateways).collect();
         TestCluster {
             cluster,
             network: world.network().clone(),
@@ -111,7 +114,7 @@ impl TestCluster {
             excused: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             clones: BTreeMap::new(),
-            users: users.iter().map(User::address).collect(),
+            users: addresses,
             user_processes: users.iter().map(|user| user.process().clone()).collect(),
             scope: world.scope().clone(),
             invariants: Invariants::new(),
@@ -127,7 +130,7 @@ impl TestCluster {
     /// An invariant does not hold, or a node has stopped and no injected fault explains it.
     pub fn check_invariants(&mut self, oracle: &Oracle, depth: InspectionDepth) -> Verdict {
         self.check()?;
-        let acknowledged = oracle.acknowledged_files();
+        let acknowledged = [oracle.acknowledged_files(), oracle.retained_files()].concat();
         let sites: Vec<InspectedNode> = self.cluster.members().map(InspectedNode::of).collect();
         let peers = (sites.len() + self.users.len()) as u64;
         let running = self.cluster.members().filter(|member| member.runs());

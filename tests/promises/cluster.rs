@@ -26,7 +26,7 @@ pub struct Cluster {
     _permit: ClusterPermit,
 }
 
-/// Returns a command that runs the program under test. Variables with the prefix `DFS_` are removed from its
+/// Returns a command that runs the program under test. Variables with the prefixes `DFS_` and `AWS_` are removed from its
 /// environment, and its output is captured. Nodes use the datagrams of a network with an MTU of 1,500 bytes.
 pub fn executable() -> Command {
     build(this_build())
@@ -36,7 +36,7 @@ pub fn executable() -> Command {
 pub fn build(path: &str) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("DFS_") {
+        if ["DFS_", "AWS_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
@@ -51,12 +51,22 @@ impl Cluster {
         Cluster { _permit: ClusterPermit::acquire(), directory: TempDir::new().expect("a temporary directory") }
     }
 
-    /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes.
+    /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes. It has no gateway and no user.
     pub fn start(metadata: u16, storage: u16) -> Cluster {
+        Cluster::with_gateways(metadata, storage, 0)
+    }
+
+    /// Like [`Cluster::start`], with S3 gateways. If there is one, the cluster has the user `dev`.
+    pub fn with_gateways(metadata: u16, storage: u16, gateways: u16) -> Cluster {
         let cluster = Cluster::empty();
-        let (metadata, storage) = (metadata.to_string(), storage.to_string());
-        cluster.launcher(&["up", "-m", &metadata, "-s", &storage, "-d"]).succeeds();
+        let [metadata, storage, gateways] = [metadata, storage, gateways].map(|count| count.to_string());
+        cluster.launcher(&["up", "-m", &metadata, "-s", &storage, "-g", &gateways, "-d"]).succeeds();
         cluster
+    }
+
+    /// Returns the output of `cluster env --json`: the URLs of the gateways, and the access key of `dev`.
+    pub fn s3_env(&self) -> serde_json::Value {
+        self.json(&["cluster", "env"])
     }
 
     /// Returns a cluster of three metadata and three storage nodes. Tests share it if they do not disturb others.

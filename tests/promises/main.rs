@@ -33,6 +33,7 @@ mod recovery;
 mod repair;
 mod retiring;
 mod rights;
+mod s3;
 mod security;
 mod slow;
 mod status;

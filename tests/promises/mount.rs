@@ -9,6 +9,7 @@ macro_rules! needs {
     };
 }
 
+mod buckets;
 mod certificates;
 mod commands;
 mod copying;

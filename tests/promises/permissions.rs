@@ -8,9 +8,10 @@ use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AddUser, ChangeSettings, CheckUsage, DiscardUnknown, ForwardRequest, ListRevocations, ListUsers,
-    Once, ReadBackup, RemoveMetadataNode, RemoveUser, RevokeKey, ServeForwarded, SetMembership, SetNodeMode, ShowUser,
-    StorageLoad, WhoLeads,
+    AddMetadataNode, AddUser, ChangeSettings, CheckUsage, DiscardUnknown, ExportKeySecret, FetchAccessKey,
+    ForwardRequest, ImportKeySecret, ListRevocations, ListUsers, Once, ReadBackup, RemoveMetadataNode, RemoveUser,
+    RevokeKey, ServeForwarded, ServeSigned, SetBucketLimit, SetMembership, SetNodeMode, ShowUser, StorageLoad,
+    WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -44,9 +45,18 @@ pub fn all_calls(service: Service) -> Vec<Call> {
     fn few<const SERVICE: usize>() -> Vec<Call> {
         calls!(SERVICE: 1 2 3 4 5 6 7 8 9 10 11 12)
     }
-    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73);
+    let all = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98);
     let mut calls = Service::ALL.into_iter().zip([all, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
     calls.find(|(listed, _)| *listed == service).expect("every service is listed").1
+}
+
+/// Returns true if a gateway may send this request of clients: what it needs to upload and to read, and all about objects.
+fn is_for_gateways(service: Service, method: u8) -> bool {
+    match service {
+        Service::Namespace => matches!(method, 1..=3 | 6 | 19 | 22 | 28 | 31 | 71 | 81..=97),
+        Service::Chunks => !matches!(method, 3 | 4),
+        _ => false,
+    }
 }
 
 /// Tests promise A59 (`docs/PROMISES.md`). Each role sends every type of request to every service. Only the question
@@ -54,10 +64,15 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 #[tokio::test]
 async fn each_role_can_only_send_its_own_requests() {
     let cluster = Cluster::shared();
-    let callers: BTreeMap<Role, TestPeer> =
-        [(Role::Client, "stranger"), (Role::Admin, "root"), (Role::Storage, "2"), (Role::Metadata, "2")]
-            .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
-            .into();
+    let callers: BTreeMap<Role, TestPeer> = [
+        (Role::Client, "stranger"),
+        (Role::Admin, "root"),
+        (Role::Storage, "2"),
+        (Role::Metadata, "2"),
+        (Role::Gateway, "1"),
+    ]
+    .map(|(role, name)| (role, TestPeer::new(&cluster, role, name)))
+    .into();
     let (metadata, storage) = (destination(&cluster, &cluster.leader()), destination(&cluster, "storage-1"));
     for service in Service::ALL {
         let (serving, other, roles): (_, _, &[Role]) = match service {
@@ -66,18 +81,24 @@ async fn each_role_can_only_send_its_own_requests() {
             Service::Raft => (&metadata, Some(&storage), &[Role::Metadata]),
             Service::Chunks => (&storage, Some(&metadata), &[Role::Client, Role::Admin]),
             Service::Replicas => (&storage, Some(&metadata), &[Role::Storage]),
-            Service::Node => (&storage, None, &Role::ALL),
+            Service::Node => (&storage, None, &[Role::Client, Role::Admin, Role::Storage, Role::Metadata]),
         };
         for (call, method) in all_calls(service).into_iter().zip(1..) {
             let roles: &[Role] = match method {
                 ForwardRequest::METHOD if service == Service::Namespace => &[Role::Client, Role::Admin],
                 ServeForwarded::METHOD if service == Service::Namespace => &[Role::Metadata],
                 ReadBackup::METHOD if service == Service::Namespace => &[Role::Admin, Role::Metadata, Role::Storage],
-                Once::<RevokeKey>::METHOD if service == Service::Namespace => &[Role::Admin],
+                ServeSigned::METHOD | FetchAccessKey::METHOD if service == Service::Namespace => &[Role::Gateway],
+                Once::<RevokeKey>::METHOD | ExportKeySecret::METHOD | Once::<ImportKeySecret>::METHOD
+                    if service == Service::Namespace =>
+                {
+                    &[Role::Admin]
+                }
                 Once::<ChangeSettings>::METHOD
                 | Once::<AddUser>::METHOD
                 | Once::<RemoveUser>::METHOD
                 | Once::<SetMembership>::METHOD
+                | Once::<SetBucketLimit>::METHOD
                 | ShowUser::METHOD
                 | ListUsers::METHOD
                 | ListRevocations::METHOD
@@ -97,7 +118,8 @@ async fn each_role_can_only_send_its_own_requests() {
                 // Unknown requests are reported as such to every role that uses the service at all.
                 let is_open = service == WhoLeads::SERVICE
                     && (method == WhoLeads::METHOD || NAMESPACE.requirement(method).is_none());
-                let is_permitted = roles.contains(role) || is_open;
+                let is_permitted =
+                    roles.contains(role) || is_open || *role == Role::Gateway && is_for_gateways(service, method);
                 assert_eq!(refused, !is_permitted, "{role} sends request {method} to {service:?}");
                 if let Some(other) = other {
                     let answer = call(caller, other).await;

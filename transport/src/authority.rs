@@ -152,7 +152,7 @@ impl Authority {
             Role::Metadata | Role::Storage => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
-            Role::Client | Role::Admin => vec![ExtendedKeyUsagePurpose::ClientAuth],
+            Role::Client | Role::Admin | Role::Gateway => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Creating)?;

@@ -1,7 +1,7 @@
 //! The identities of nodes and clients: the names in their certificates, and the local certificates and private key.
 //!
 //! A certificate has exactly one URI name of the form `dfs://<trust domain>/<role>/<name>`. The trust domain identifies
-//! the certificate authority. The last part is the id of a metadata or storage node, or the name of a client.
+//! the certificate authority. The last part is the id of a metadata or storage node, or the name of a client or gateway.
 //!
 //! Certificates contain no DNS names or addresses, so a node keeps its identity when its address changes.
 
@@ -17,6 +17,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt;
 use std::io;
@@ -64,8 +65,8 @@ pub enum InvalidName {
     /// The trust domain is not 16 lower-case hexadecimal digits.
     #[error("the trust domain is not 16 lower-case hexadecimal digits")]
     Domain,
-    /// The role is not `metadata`, `storage` or `client`.
-    #[error("the role is not metadata, storage, client or admin")]
+    /// The role is unknown.
+    #[error("the role is not metadata, storage, gateway, client or admin")]
     Role,
     /// The name of a metadata or storage node is not a node id, which is a decimal number.
     #[error("the name of a metadata or storage node must be its id, a decimal number")]
@@ -97,7 +98,7 @@ impl PeerIdentity {
                 // Ids are compared both as text and as numbers, so each id has only one valid spelling.
                 name.parse::<NodeId>().ok().filter(|id| id.to_string() == name).ok_or(InvalidName::Node)?;
             }
-            Role::Client | Role::Admin => {
+            Role::Client | Role::Admin | Role::Gateway => {
                 if !Principal::is_name(name) {
                     return Err(InvalidName::Client);
                 }
@@ -111,7 +112,16 @@ impl PeerIdentity {
     pub fn node(&self) -> Option<NodeId> {
         match self.role {
             Role::Metadata | Role::Storage => self.name.parse().ok(),
-            Role::Client | Role::Admin => None,
+            Role::Client | Role::Admin | Role::Gateway => None,
+        }
+    }
+
+    /// Returns the name under which a client or gateway gets tokens and permits. No user can have that of a gateway.
+    #[must_use]
+    pub fn client_name(&self) -> Cow<'_, str> {
+        match self.role {
+            Role::Gateway => format!("{}/{}", self.role, self.name).into(),
+            _ => self.name.as_str().into(),
         }
     }
 

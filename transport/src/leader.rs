@@ -111,6 +111,18 @@ impl MetadataLeader {
         request: &R,
         patience: impl Fn(&CallError) -> Duration,
     ) -> Result<R::Reply, CallError> {
+        self.call_enclosed(request, patience).await
+    }
+
+    /// Like [`MetadataLeader::call`], for a request that encloses another one. `T` is the reply to the inner request.
+    ///
+    /// # Errors
+    /// The same as those of [`MetadataLeader::call`].
+    pub async fn call_enclosed<R: Request, T: DeserializeOwned>(
+        &self,
+        request: &R,
+        patience: impl Fn(&CallError) -> Duration,
+    ) -> Result<T, CallError> {
         let mut tries = self.begin_tries();
         loop {
             match self.try_leader(request).await {
@@ -137,7 +149,7 @@ impl MetadataLeader {
 
     /// Sends a request to the known leader, or searches for the leader. Returns `None` if the caller should try again
     /// at once.
-    async fn try_leader<R: Request>(&self, request: &R) -> Result<Option<R::Reply>, CallError> {
+    async fn try_leader<R: Request, T: DeserializeOwned>(&self, request: &R) -> Result<Option<T>, CallError> {
         let (leader, proxy) = {
             let search = self.search.lock();
             (search.leader(), search.proxy())

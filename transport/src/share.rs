@@ -6,9 +6,13 @@
 //! Clients are identified by the name in their certificate, so all connections of a client count together. Storage and
 //! metadata nodes have no such limit, because each node limits the requests that it sends. Memory: one small record for
 //! each client that holds a permit.
+//!
+//! A gateway works for many users, so its share can be larger. It still leaves some permits to others.
 
 use crate::identity::PeerIdentity;
 use crate::lock::Mutex;
+use dfs_core::id::Role;
+use dfs_core::model::Signer;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
@@ -18,6 +22,7 @@ use tokio::sync::Semaphore;
 #[derive(Debug)]
 pub struct ClientShares {
     each: usize,
+    each_gateway: usize,
     clients: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
 
@@ -25,24 +30,39 @@ impl ClientShares {
     /// Creates the limits for a pool. Each client can hold up to `each` permits.
     #[must_use]
     pub fn new(each: usize) -> ClientShares {
-        ClientShares { each, clients: Mutex::default() }
+        ClientShares { each, each_gateway: each, clients: Mutex::default() }
+    }
+
+    /// Lets each gateway hold seven eighths of the `pool` permits, and no fewer than a client.
+    #[must_use]
+    pub fn with_gateways(self, pool: usize) -> ClientShares {
+        ClientShares { each_gateway: self.each.max(pool - pool / 8), ..self }
     }
 
     /// Returns the semaphore that limits this client, or `None` if the peer is a node, which has no limit.
     #[must_use]
     pub fn of(&self, peer: &PeerIdentity) -> Option<Arc<Semaphore>> {
-        if !peer.role.is_client() {
-            return None;
-        }
+        let permits = if peer.role == Role::Gateway { self.each_gateway } else { self.each };
+        peer.role.is_client().then(|| self.named(&peer.client_name(), permits))
+    }
+
+    /// Returns the semaphore that limits the requests of a signer through all gateways. It is as large as that of a client.
+    #[must_use]
+    pub fn of_signer(&self, signer: &Signer) -> Arc<Semaphore> {
+        // The name of no client or gateway has a space.
+        self.named(&format!("signer {signer}"), self.each)
+    }
+
+    fn named(&self, name: &str, permits: usize) -> Arc<Semaphore> {
         let mut clients = self.clients.lock();
-        if let Some(share) = clients.get(&peer.name).and_then(Weak::upgrade) {
-            return Some(share);
+        if let Some(share) = clients.get(name).and_then(Weak::upgrade) {
+            return share;
         }
         // A new client removes the records of clients that hold no permits.
         clients.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(self.each));
-        clients.insert(peer.name.clone(), Arc::downgrade(&share));
-        Some(share)
+        let share = Arc::new(Semaphore::new(permits));
+        clients.insert(name.to_owned(), Arc::downgrade(&share));
+        share
     }
 }
 
@@ -50,10 +70,19 @@ impl ClientShares {
 mod tests {
     use super::*;
     use crate::identity::TrustDomain;
-    use dfs_core::id::Role;
 
     fn peer(role: Role, name: &str) -> PeerIdentity {
         PeerIdentity::new(TrustDomain(1), role, name).unwrap()
+    }
+
+    #[test]
+    fn a_gateway_has_a_larger_share_than_its_signers_and_than_a_user_with_its_name() {
+        let shares = ClientShares::new(2).with_gateways(16);
+        let key = |id: &str| shares.of_signer(&Signer::Key(id.parse().unwrap(), 1));
+        let [gateway, user] = [Role::Gateway, Role::Client].map(|role| shares.of(&peer(role, "anonymous")).unwrap());
+        let all = [gateway, user, shares.of_signer(&Signer::Anonymous), key("first"), key("second"), key("first")];
+        let take_all = |share: &Arc<Semaphore>| share.forget_permits(usize::MAX);
+        assert_eq!(all.each_ref().map(take_all), [14, 2, 2, 2, 2, 0]);
     }
 
     #[test]

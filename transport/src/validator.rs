@@ -61,7 +61,9 @@ struct WatchedConnection {
 
 impl RevocationList {
     fn check(&self, peer: &PeerIdentity, key: KeyId, direction: Direction) -> Result<(), CertificateFault> {
-        if self.keys.contains(&key) || (peer.role.is_client() && self.users.contains(&peer.name)) {
+        // A gateway is no user, whatever its name. Only its key can be revoked.
+        let is_user = matches!(peer.role, Role::Client | Role::Admin);
+        if self.keys.contains(&key) || (is_user && self.users.contains(&peer.name)) {
             return Err(CertificateFault::Revoked);
         }
         let member = peer.node().filter(|_| peer.role == Role::Metadata && direction == Direction::Incoming);

@@ -3,7 +3,7 @@
 //! The actor has no data of its own: the Raft engine stores the metadata. Each request runs in its own task, which uses
 //! the Raft engine and the `NodeWatcher`. In the supervision tree of a metadata node, the actor starts after the
 //! `NodeWatcher`. It serves up to [`METADATA_REQUESTS_MAX`] requests at the same time, and up to
-//! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client. Long results are divided into pages.
+//! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client or access key. Long results are divided into pages.
 //!
 //! The leader sends keep-alives while it works on a request. Metadata nodes that are not the leader forward requests of
 //! clients that cannot reach it.
@@ -13,10 +13,12 @@
 //! because only the leader knows which nodes are healthy.
 
 mod access;
+mod access_key;
 mod backup;
 mod commit;
 mod forward;
 mod location;
+mod object;
 mod operation;
 mod overview;
 mod revocation;
@@ -32,7 +34,7 @@ use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::metadata::session_watcher::SessionHandle;
-use crate::runtime::listener::{AdmittedRequest, Route};
+use crate::runtime::listener::{AdmittedRequest, Route, caller_of};
 use crate::runtime::seat::Seat;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
 use dfs_core::meta::{self, Caller, LogCommand};
@@ -144,8 +146,11 @@ impl Actor for NamespaceActor {
 
 impl NamespaceArguments {
     async fn serve(&self, mut inbound: InboundRequest) {
-        let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
+        let caller = caller_of(&inbound);
         let (raft, client) = (&self.raft, &caller);
+        if audit::is_enabled() {
+            inbound.key_user = inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
+        }
         let admission = async {
             if !DIAGNOSIS.contains(&inbound.method) {
                 raft.check_history()?;
@@ -317,7 +322,7 @@ impl NamespaceArguments {
                 respond(inbound, |request, _| self.read(client, move |access| access.show_grants(&request))).await;
             }
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
-            _ => refuse(inbound, Refusal::UnknownMethod).await,
+            _ => Box::pin(self.serve_objects(inbound, client)).await,
         }
     }
 
@@ -354,7 +359,6 @@ where
 }
 
 async fn refuse(inbound: InboundRequest, refusal: Refusal) {
-    let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
-    audit::record_refusal(&caller, NAMESPACE.name(inbound.method), &refusal);
+    audit::record_refusal(&caller_of(&inbound), inbound.key_user.as_deref(), NAMESPACE.name(inbound.method), &refusal);
     drop(inbound.exchange.refuse(refusal).await);
 }

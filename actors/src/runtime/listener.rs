@@ -9,17 +9,19 @@
 //! actor's mailbox.
 //!
 //! A table lists which roles (client, storage node, metadata node) may send which request. If a metadata node forwards
-//! the request of a client, the role and the permits of the client apply, not those of the metadata node.
+//! the request of a client, the role and the permits of the client apply, not those of the metadata node. A request
+//! that a gateway sends for a signer needs a permit from the shares of both.
 //!
 //! The [`Meter`] counts each request with its outcome, duration and bytes.
 
 use crate::runtime::meter::{Meter, RequestMeasurement};
 use crate::runtime::seat::Seat;
 use crate::runtime::supervisor::fail_when;
-use dfs_core::id::Role;
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{DescribeNode, ForwardRequest, NodeDescription, ServeForwarded};
+use dfs_core::wire::metadata::{
+    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeForwarded, ServeSigned,
+};
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
 use dfs_engine::audit;
@@ -43,6 +45,7 @@ const DESCRIPTIONS_MAX: usize = 64;
 struct RequestPermits {
     _route: OwnedSemaphorePermit,
     _share: Option<OwnedSemaphorePermit>,
+    _signer_share: Option<OwnedSemaphorePermit>,
     _gate: Option<OwnedSemaphorePermit>,
 }
 
@@ -159,10 +162,10 @@ impl Route {
         }
     }
 
-    /// Limits each client to `each` requests of this route at the same time.
+    /// Limits each client to `each` requests of this route at the same time. A gateway gets most of the permits.
     #[must_use]
     pub fn shared(self, each: usize) -> Route {
-        Route { shares: ClientShares::new(each), ..self }
+        Route { shares: ClientShares::new(each).with_gateways(self.permits_max), ..self }
     }
 }
 
@@ -178,7 +181,7 @@ struct Router {
 
 impl Router {
     /// Returns the route and the permits of a request. If the request is refused, returns the refusal and the reason
-    /// for metrics. A forwarded request is replaced by the request of the client.
+    /// for metrics. A forwarded or signed request is replaced by the request that it encloses.
     fn admit(&self, inbound: &mut InboundRequest) -> Result<(&Route, RequestPermits), (Refusal, &'static str)> {
         let route = self.routes.iter().find(|route| route.requests.service == inbound.service);
         let route = route.ok_or((Refusal::UnknownMethod, "unknown_service"))?;
@@ -191,29 +194,55 @@ impl Router {
             unwrap_forwarded(inbound).map_err(|refusal| (refusal, "malformed"))?;
             check(inbound)?;
         }
+        if (inbound.service, inbound.method) == (ServeSigned::SERVICE, ServeSigned::METHOD) {
+            unwrap_signed(inbound).map_err(|refusal| (refusal, "malformed"))?;
+            check(inbound)?;
+        }
         if (route.is_vacant)() {
             return Err((Refusal::Unavailable, "actor_restarting"));
         }
         let gate = self.gate.enter(inbound.service).map_err(|refusal| (refusal, "stopping"))?;
+        let signer_share = inbound.signer.as_ref().map(|signer| route.shares.of_signer(signer).try_acquire_owned());
+        let signer_share = signer_share.transpose().map_err(|_| (Refusal::Overloaded, "client_share"))?;
         let share = route.shares.of(&inbound.peer).map(Semaphore::try_acquire_owned).transpose();
         let share = share.map_err(|_| (Refusal::Overloaded, "client_share"))?;
         let permit = route.permits.clone().try_acquire_owned().map_err(|_| (Refusal::Overloaded, "overloaded"))?;
-        Ok((route, RequestPermits { _route: permit, _share: share, _gate: gate }))
+        Ok((route, RequestPermits { _route: permit, _share: share, _signer_share: signer_share, _gate: gate }))
     }
 }
 
 /// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
 fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeForwarded { client, is_admin, key, request } = inbound.decode()?;
-    // A request cannot be forwarded twice.
-    if request.method == ForwardRequest::METHOD {
+    let ServeForwarded { client, role, key, request } = inbound.decode()?;
+    // A request cannot be forwarded twice, and nodes send their own.
+    if request.method == ForwardRequest::METHOD || !role.is_client() {
         return Err(Refusal::Malformed);
     }
-    let client = PeerIdentity::new(inbound.peer.domain, if is_admin { Role::Admin } else { Role::Client }, &client);
+    let client = PeerIdentity::new(inbound.peer.domain, role, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
     inbound.key = key;
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())
+}
+
+/// Replaces the request of a gateway by the one that it sends for a signer. The role stays that of the gateway.
+fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
+    let ServeSigned { signer, request } = inbound.decode()?;
+    // Only the gateway itself can send these.
+    if [ForwardRequest::METHOD, ServeSigned::METHOD, FetchAccessKey::METHOD].contains(&request.method) {
+        return Err(Refusal::Malformed);
+    }
+    inbound.signer = Some(signer);
+    (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
+    Ok(())
+}
+
+/// Returns whose rights an unwrapped request has.
+pub(crate) fn caller_of(inbound: &InboundRequest) -> Caller {
+    match inbound.signer.clone() {
+        Some(signer) => Caller::Signed { gateway: inbound.peer.client_name().into_owned(), signer },
+        None => Caller::of(inbound.peer.role, &inbound.peer.name),
+    }
 }
 
 impl Dispatch for Router {
@@ -231,8 +260,7 @@ impl Dispatch for Router {
             Err((refusal, reason)) => {
                 self.meter.reject(inbound.service, reason);
                 if inbound.service == NAMESPACE.service {
-                    let caller = Caller::of(inbound.peer.role, &inbound.peer.name);
-                    audit::record_refusal(&caller, NAMESPACE.name(inbound.method), &refusal);
+                    audit::record_refusal(&caller_of(&inbound), None, NAMESPACE.name(inbound.method), &refusal);
                 }
                 tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
                 self.scope.spawn(inbound.exchange.refuse(refusal));

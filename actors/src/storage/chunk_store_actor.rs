@@ -135,7 +135,7 @@ impl Actor for ChunkStoreActor {
         let pool = |name, limit, each| {
             let permits = Arc::new(Semaphore::new(limit));
             self.0.watch_pool(name, &permits, limit);
-            Pool { permits, shares: Arc::new(ClientShares::new(each)) }
+            Pool { permits, shares: Arc::new(ClientShares::new(each).with_gateways(limit)) }
         };
         Ok(ChunkStoreState {
             node,

@@ -5,6 +5,7 @@ use crate::command::failure::Failure;
 use dfs_client::cluster::ClusterFileError;
 use dfs_client::{ClientError, ErrorKind};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::BucketRefusal;
 use dfs_transport::identity::IdentityError;
 
 impl From<ClientError> for Failure {
@@ -50,6 +51,19 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::NotObserver { user }) => {
             return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
         }
+        ClientError::Refused(Refusal::Bucket(refusal)) => match refusal {
+            BucketRefusal::TooManyBuckets { user, .. } => {
+                return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));
+            }
+            BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
+            BucketRefusal::NameTaken => "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket",
+            BucketRefusal::NotEmpty => "delete its objects and versions first, or keep its files with --keep-files",
+            BucketRefusal::IsBucket => "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory",
+            BucketRefusal::NoSuchAccessKey | BucketRefusal::AccessKeyExists | BucketRefusal::TooManyAccessKeys => {
+                "see `dfs-cli s3 key list`"
+            }
+            _ => return None,
+        },
         ClientError::Refused(Refusal::UnknownUser { .. }) => {
             "see `dfs-cli users list`, or add it with `dfs-cli users add`"
         }

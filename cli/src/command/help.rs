@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Transfer files", &["upload", "download", "sync", "copy", "cat", "append", "mount", "umount"]),
     ("Manage files", &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "purge", "replication"]),
     ("Manage space", &["du", "quota", "abort"]),
-    ("Users and rights", &["whoami", "users", "groups", "grant", "revoke", "grants"]),
+    ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
     ("Maintain the cluster", &["verify", "fsck", "maintenance", "drain", "rebalance", "settings", "meta"]),
     ("Set up a cluster", &["cluster", "node", "certs"]),

@@ -8,6 +8,7 @@ pub mod compare;
 mod floor;
 pub mod json;
 mod report;
+pub mod s3;
 mod usage;
 mod work;
 
@@ -17,7 +18,7 @@ use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
 use crate::view::moment::parse_span;
 use crate::view::output::{note, show};
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use compare::{Comparison, Runs};
 use dfs_core::unit::ByteCount;
 use floor::{Parts, PartsBench};
@@ -34,14 +35,17 @@ Examples:
   dfs-cli bench upload --size 256MiB --parallel 4 --duration 30s
   dfs-cli bench small metadata --files 1000000
   dfs-cli bench --floor                     # also compare with the parts of an operation alone
+  dfs-cli bench s3                          # through the gateway of a local cluster
   dfs-cli bench --json > before.json
   dfs-cli bench --compare before.json after.json
 
 The space of deleted files is freed only after delete_grace_ms. On small disks, use lower values for --total and --duration.";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub struct BenchArgs {
+    #[command(subcommand)]
+    verb: Option<BenchVerb>,
     /// What to measure: large uploads or downloads, small files (4 KiB), or metadata operations [default: all]
     #[arg(value_enum)]
     kinds: Vec<Kind>,
@@ -77,6 +81,12 @@ pub struct BenchArgs {
     cluster: ClusterArgs,
 }
 
+#[derive(Debug, Subcommand)]
+enum BenchVerb {
+    /// Measure the S3 gateway of a local cluster
+    S3(s3::S3BenchArgs),
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {
     Upload,
@@ -87,6 +97,9 @@ pub enum Kind {
 
 impl BenchArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if let Some(BenchVerb::S3(arguments)) = self.verb {
+            return arguments.run();
+        }
         if let Some([first, second]) = self.compare.as_deref() {
             let comparison = Comparison::new(&Runs::read(first)?, &Runs::read(second)?)?;
             return show(self.json, || comparison.json(), || comparison.text());

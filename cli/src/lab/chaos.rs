@@ -27,9 +27,10 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli chaos kill storage-2
   dfs-cli chaos partition metadata-1 --for 20s
+  dfs-cli chaos kill gateway-1
   dfs-cli chaos tour --for 10m --seed 7
 
-Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take the last copy of a chunk or a majority. Exits with code 7 if acknowledged data was lost.";
+Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take the last copy of a chunk or a majority. Exits with code 7 if acknowledged data was lost. A gateway can be killed, paused and restarted; the workload does not use it, so run your S3 clients meanwhile.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -69,13 +70,18 @@ pub enum Fault {
     SlowDisk,
     /// Drop all packets from and to the node
     Partition,
-    /// All of these, one after the other, and sometimes two at once
+    /// All of these, one after the other, sometimes two at once; each step also kills a gateway
     Tour,
 }
 
 impl Fault {
     fn fits(self, role: Role) -> bool {
-        self != Fault::Tour && (role == Role::Storage || !matches!(self, Fault::Corrupt | Fault::Fill))
+        match self {
+            Fault::Kill | Fault::Pause | Fault::Restart => true,
+            Fault::Wipe | Fault::SlowDisk | Fault::Partition => role != Role::Gateway,
+            Fault::Corrupt | Fault::Fill => role == Role::Storage,
+            Fault::Tour => false,
+        }
     }
 }
 
@@ -91,6 +97,9 @@ impl ChaosArgs {
             (Fault::Tour, None) => None,
             (Fault::Tour, Some(_)) => Some("a tour chooses its nodes itself".to_owned()),
             (fault, Some(node)) if fault.fits(node.role) => None,
+            (_, Some(node)) if node.role == Role::Gateway => {
+                Some("a gateway can only be killed, paused or restarted".to_owned())
+            }
             (fault, Some(_)) => Some(format!("{fault} needs a storage node")),
             (fault, None) => Some(format!("name a node, as in `dfs-cli chaos {fault} storage-2`")),
         };
@@ -143,8 +152,8 @@ fn below(random: &mut ChaCha8Rng, bound: usize) -> usize {
 /// Injects each kind of fault once in a random order, and again, until the time is over.
 async fn tour(experiments: &Experiments<'_>, seed: u64, time: Duration) -> Result<(), Failure> {
     let (began, mut random) = (Instant::now(), ChaCha8Rng::seed_from_u64(seed));
-    let (metadata, storage): (Vec<_>, Vec<_>) =
-        experiments.nodes().iter().partition(|node| node.role == Role::Metadata);
+    let [metadata, storage, gateways] = [Role::Metadata, Role::Storage, Role::Gateway]
+        .map(|role| Vec::from_iter(experiments.nodes().iter().copied().filter(|node| node.role == role)));
     let (mut for_metadata, mut for_storage) = (Vec::new(), Vec::new());
     let draw = |left: &mut Vec<Fault>, role, random: &mut ChaCha8Rng| {
         if left.is_empty() {
@@ -161,6 +170,9 @@ async fn tour(experiments: &Experiments<'_>, seed: u64, time: Duration) -> Resul
                 _ => metadata[below(&mut random, metadata.len())],
             };
             faults.push((draw(&mut for_metadata, Role::Metadata, &mut random), node));
+        }
+        if !gateways.is_empty() {
+            faults.push((Fault::Kill, gateways[below(&mut random, gateways.len())]));
         }
         for (_, node) in &faults {
             experiments.wait_for_budget(*node).await?;

@@ -1,15 +1,16 @@
 //! `cluster`: runs a local cluster of real processes, and names clusters.
 
+pub mod env;
 pub mod name;
 mod up;
 
 use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::confirmation::confirmed;
-use crate::command::connect::ClusterChoice;
+use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::{run, run_interruptible};
-use crate::lab::launcher::{Launcher, Layout, LocalNode};
+use crate::lab::launcher::{Launcher, Layout, LocalNode, RequestedShape};
 use crate::local::base_directory::BaseDirectory;
 use crate::view::output::{note, print, show};
 use crate::view::table::{Table, count};
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli cluster up                   3 metadata and 3 storage nodes
+  dfs-cli cluster up                   3 metadata nodes, 3 storage nodes and an S3 gateway
   dfs-cli cluster up -m 1 -s 2 -d      a small cluster in the background
   dfs-cli cluster kill storage-2       simulate a crash
   dfs-cli cluster down --purge         stop the cluster and delete its data
@@ -42,15 +43,11 @@ pub struct ClusterVerbArgs {
 enum ClusterVerb {
     /// Start a local cluster, or the stopped nodes of an existing one
     #[command(
-        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 --cluster small -d\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/."
+        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 --cluster small -d\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who may create buckets; the output has its access key."
     )]
     Up {
-        /// Number of metadata nodes: 1, 3, 5 or 7 [default: 3]
-        #[arg(short, long, value_name = "N")]
-        metadata: Option<u16>,
-        /// Number of storage nodes [default: 3]
-        #[arg(short, long, value_name = "N")]
-        storage: Option<u16>,
+        #[command(flatten)]
+        shape: RequestedShape,
         /// Leave the cluster running in the background
         #[arg(short, long)]
         detach: bool,
@@ -60,6 +57,15 @@ enum ClusterVerb {
     /// Show the processes of the cluster
     #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json | jq '.nodes[].pid'")]
     Status {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Print the variables with which S3 clients use the cluster
+    #[command(after_help = "Example:\n  eval \"$(dfs-cli cluster env)\" && aws s3 mb s3://images")]
+    Env {
         /// Print JSON (described in docs/JSON.md)
         #[arg(long)]
         json: bool,
@@ -125,7 +131,7 @@ enum ClusterVerb {
 
 #[derive(Args, Debug)]
 struct NodeArgs {
-    /// Name of the node, such as metadata-1 or storage-2
+    /// Name of the node, such as metadata-1, storage-2 or gateway-1
     node: NodeName,
     #[command(flatten)]
     directory: DirectoryArgs,
@@ -142,6 +148,11 @@ pub struct DirectoryArgs {
 }
 
 impl DirectoryArgs {
+    /// Selects the cluster that a client with these options uses.
+    pub fn of(cluster: &ClusterArgs) -> DirectoryArgs {
+        DirectoryArgs { choice: cluster.choice.clone(), dir: None }
+    }
+
     pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
         let path = self.dir.clone().map_or_else(|| self.choice.path(), Ok)?;
         if !path.is_file() {
@@ -155,6 +166,11 @@ impl DirectoryArgs {
         }
         Err(Failure::new(Exit::Usage, format_args!("{} does not belong to a local cluster", path.display()))
             .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
+    }
+
+    /// Returns true if the command line itself selects the cluster.
+    pub fn has_option(&self) -> bool {
+        self.dir.is_some() || self.choice.cluster.is_some()
     }
 
     /// Returns the name by which the cluster is selected, if any.
@@ -185,9 +201,9 @@ impl ClusterVerbArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             // `up` handles Ctrl-C itself.
-            ClusterVerb::Up { metadata, storage, detach, directory } => run(async |world| {
+            ClusterVerb::Up { shape, detach, directory } => run(async |world| {
                 directory.reserve_name()?;
-                let outcome = up::up(&directory.launcher(&world)?, directory.name(), metadata, storage, detach).await;
+                let outcome = up::up(&directory.launcher(&world)?, directory.name(), shape, detach).await;
                 outcome.and(directory.release_name())
             }),
             verb => run_interruptible(async |world| verb.run(&world).await),
@@ -207,6 +223,7 @@ impl ClusterVerb {
                 let (nodes, root) = (launcher.nodes()?, launcher.layout().root().display());
                 return show(json, || status_json(&root.to_string(), &nodes), || format!("{root}\n{}", table(&nodes)));
             }
+            ClusterVerb::Env { json, directory } => return env::print(&directory.launcher(world)?.s3()?, json),
             ClusterVerb::Logs { node, lines, directory } => return logs(&directory.launcher(world)?, node, lines),
             ClusterVerb::Kill(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.kill(node).await?;
@@ -270,7 +287,7 @@ pub struct LocalClusterReport {
 struct LocalNodeReport {
     /// The name, such as `metadata-1`.
     name: String,
-    /// Where the node listens.
+    /// Where the node listens: a TCP address for a gateway, else a UDP address.
     address: String,
     /// The id of its process; null if the node is not running.
     pid: Option<i32>,

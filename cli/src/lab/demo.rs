@@ -1,6 +1,7 @@
-//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact.
+//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
+//! also through its S3 gateway.
 //!
-//! The demo uses only the launcher and the client library. The cluster's processes end with the demo, even if the demo
+//! The demo uses only the launcher, the client library and S3. The cluster's processes end with the demo, even if the demo
 //! is killed. Their files are deleted too, unless the demo was killed.
 
 mod journal;
@@ -8,8 +9,9 @@ mod journal;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_interruptible;
-use crate::lab::launcher::{Launcher, ReadyCluster};
+use crate::lab::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
 use crate::local::part_file::PartFile;
+use crate::s3::{Connection, Request};
 use crate::verb::file::download::download_file;
 use crate::verb::file::upload::{base_name, open};
 use crate::view::output::note;
@@ -19,6 +21,7 @@ use dfs_client::{Client, ClientSettings, DownloadRequest, UploadRequest};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
+use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
 use dfs_transport::world::World;
 use journal::Journal;
 use sha2::{Digest as _, Sha256};
@@ -34,6 +37,9 @@ Examples:
   dfs-cli demo film.mkv --keep
 
 It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 GiB.";
+
+/// The directory for the upload that follows the failures. It then becomes a bucket.
+const DEGRADED: &str = "degraded";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -56,7 +62,9 @@ impl DemoArgs {
         // An unusable file is reported before the cluster starts.
         open(world, &file).await?;
         let fallback = || FileName::new("file").map_err(|error| Failure::new(Exit::Failure, error));
-        let name = base_name(&file).or_else(|_| fallback())?;
+        // The key of an object is text.
+        let is_text = |name: &FileName| name.to_string().as_bytes() == name.as_bytes();
+        let name = base_name(&file).ok().filter(is_text).map_or_else(fallback, Ok)?;
 
         let directory = DemoDirectory::create(world, self.keep)?;
         let mut journal = Journal::start();
@@ -74,6 +82,7 @@ impl DemoArgs {
         if self.keep {
             let root = directory.launcher.layout().root().display();
             note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));
+            note("for S3 clients: eval \"$(dfs-cli cluster env)\"");
             note("to see it in a browser: dfs-cli dashboard");
             note(format_args!("to delete it: dfs-cli cluster down --purge --cluster {root}"));
         } else {
@@ -119,7 +128,7 @@ async fn play(
 ) -> Result<(), Failure> {
     let launcher = &directory.launcher;
     let started = Instant::now();
-    let ReadyCluster { shape, missing, .. } = launcher.up(None, None).await?;
+    let ReadyCluster { shape, missing, .. } = launcher.up(RequestedShape::default()).await?;
     // The demo kills nodes, so it needs all of them.
     missing.into_values().next().map_or(Ok(()), Err)?;
     journal.add("start", shape.to_string(), started);
@@ -143,10 +152,42 @@ async fn play(
 
     let copy = directory.path.join("copy");
     download(world, &client, name, &copy, expected, journal).await?;
-    let second = FileName::new(format!("degraded/{name}")).map_err(|error| Failure::new(Exit::Failure, error))?;
+    let second = FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(Exit::Failure, error))?;
     upload(world, &client, file, &second, journal).await?;
     download(world, &client, &second, &copy, expected, journal).await?;
+    get_object(world, launcher, &client, &second, expected, journal).await?;
     client.close().await;
+    Ok(())
+}
+
+/// Makes the directory of a file a bucket, reads the file through the gateway, and compares its SHA-256 with `expected`.
+async fn get_object(
+    world: &World,
+    launcher: &Launcher,
+    client: &Client,
+    name: &FileName,
+    expected: Digest,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    let (started, s3) = (Instant::now(), launcher.s3()?);
+    let bucket = DEGRADED.parse().expect("a valid name");
+    let owner = Some(DEV_USER.to_owned());
+    client
+        .buckets()
+        .create(&CreateBucket { name: bucket, owner, adopts: true, has_locking: false, acl: BucketAcl::new() })
+        .await?;
+    let (mut hasher, mut size) = (Sha256::new(), 0);
+    let receive = |piece: &[u8]| {
+        hasher.update(piece);
+        size += piece.len() as u64;
+    };
+    Connection::new(world, s3.endpoint(), s3.credentials)
+        .fetch(Request::new("GET", &name.to_string()), receive)
+        .await?;
+    if Digest(hasher.finalize().into()) != expected {
+        return Err(Failure::new(Exit::Integrity, format_args!("the gateway has returned other bytes for {name}")));
+    }
+    journal.add("S3 GET", format!("s3://{name}: {}; SHA-256 is identical", summary(size, started.elapsed())), started);
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 //! Deliberately absent: output to the user.
 
 mod fault;
+mod gateway;
 mod layout;
 mod lock;
 mod log_file;
@@ -19,9 +20,10 @@ mod spawn;
 mod stop;
 
 pub use fault::follow_faults;
+pub use gateway::{DEV_USER, LocalS3};
 pub use layout::Layout;
 pub use process::Process;
-pub use shape::Shape;
+pub use shape::{RequestedShape, Shape};
 
 use crate::command::connect;
 use crate::command::exit::Exit;
@@ -52,7 +54,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalNode {
     pub name: NodeName,
-    /// UDP port of the node on 127.0.0.1.
+    /// Port of the node on 127.0.0.1: TCP for a gateway, else UDP.
     pub port: u16,
     /// Process id of the node. Absent if the node is not running.
     pub pid: Option<i32>,
@@ -100,26 +102,28 @@ impl Launcher {
     /// the cluster works without them: with a majority of its metadata nodes (when it starts for the first time, with
     /// all of them) and a write quorum of storage nodes.
     ///
-    /// The numbers of metadata and storage nodes default to those of the existing cluster, or to three. After an error
-    /// or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
-    pub async fn up(&self, metadata: Option<u16>, storage: Option<u16>) -> Result<ReadyCluster, Failure> {
-        let requested = |existing: Shape| {
-            Shape::new(metadata.unwrap_or(existing.metadata()), storage.unwrap_or(existing.storage()))
-        };
+    /// An existing cluster can get more gateways, and keeps its other numbers of nodes. A cluster with a gateway gets the
+    /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
+    pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
         // Invalid numbers are refused before the directory is created.
-        requested(Shape::default())?;
+        let new = requested.or(Shape::default())?;
         self.layout.create()?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
         let mut record = match ClusterRecord::read(&self.layout.record())? {
             Some(record) => record,
-            None => self.create_record(requested(Shape::default())?)?,
+            None => self.create_record(new)?,
         };
-        let shape = record.shape;
-        if requested(shape)? != shape {
-            let (metadata, storage) = (shape.metadata(), shape.storage());
-            let message = format!("the cluster in {} has {shape}", self.layout.root().display());
-            return Err(Failure::new(Exit::Usage, message)
-                .hint(format_args!("use -m {metadata} -s {storage}, or another name or directory with --cluster")));
+        let (old, shape) = (record.shape, requested.or(record.shape)?);
+        if shape != old.with_gateways(old.gateways().max(shape.gateways()))? {
+            let (metadata, storage, gateways) = (old.metadata(), old.storage(), old.gateways());
+            let message = format!("the cluster in {} has {old}", self.layout.root().display());
+            return Err(Failure::new(Exit::Usage, message).hint(format_args!(
+                "use -m {metadata} -s {storage} -g {gateways}, or another name or directory with --cluster"
+            )));
+        }
+        if shape != old {
+            record = ClusterRecord { shape, ports: port::choose(&self.world, shape, record.ports)?, ..record };
+            record.write(&self.layout.record())?;
         }
         self.create_certificates(&record)?;
 
@@ -141,6 +145,9 @@ impl Launcher {
             record.cluster = Some(client.admin().status().await?.cluster);
             record.write(&self.layout.record())?;
         }
+        if shape.gateways() > 0 {
+            self.create_dev_key().await?;
+        }
         let missing = missing.into_reasons();
         let started = starts.into_keys().filter(|name| !missing.contains_key(name)).collect();
         Ok(ReadyCluster { shape, started, missing })
@@ -153,7 +160,7 @@ impl Launcher {
             let message = format!("{} contains other files and no cluster", self.layout.root().display());
             return Err(Failure::new(Exit::AlreadyExists, message).hint("use another name or directory with --cluster"));
         }
-        let record = ClusterRecord { shape, ports: port::choose(&self.world, shape)?, cluster: None };
+        let record = ClusterRecord { shape, ports: port::choose(&self.world, shape, BTreeMap::new())?, cluster: None };
         record.write(&self.layout.record())?;
         Ok(record)
     }

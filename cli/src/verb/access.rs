@@ -6,12 +6,12 @@ pub mod users;
 pub mod whoami;
 
 use crate::view::table::Table;
-use dfs_client::report::GrantReport;
+use dfs_client::report::{GrantReport, UserReport};
 use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::wire::metadata::Principal;
 
 /// Parses the name of a user or group.
-fn principal_name(text: &str) -> Result<String, String> {
+pub(super) fn principal_name(text: &str) -> Result<String, String> {
     if Principal::is_name(text) {
         return Ok(text.to_owned());
     }
@@ -24,6 +24,11 @@ fn grant_table(grants: &[GrantReport]) -> Table<3> {
         table.row([directory, &format!("{kind} {name}"), &rights.join(",")]);
     }
     table
+}
+
+/// Returns the line about the buckets that a user may own, unless it may own none.
+fn bucket_limit(user: &UserReport) -> Option<(&'static str, String)> {
+    (user.buckets_max > 0).then(|| ("buckets", format!("at most {}", user.buckets_max)))
 }
 
 /// Formats a list of names for a table.

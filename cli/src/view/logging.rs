@@ -8,9 +8,11 @@ pub use repeats::Repeats;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use audit::AuditLog;
+use dfs_core::id::NodeName;
 use dfs_nodes::AUDIT_TARGET;
-use dfs_nodes::settings::{LogFilter, LogFormat, NodeSettings};
+use dfs_nodes::settings::{LogFilter, LogFormat};
 use std::fmt;
+use std::path::Path;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -24,15 +26,15 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// logging.
 ///
 /// Lines that are repeated are dropped. The caller must run [`Repeats::report`], which logs their number.
-pub fn start(settings: &NodeSettings) -> Result<Repeats, Failure> {
-    let node = settings.name();
-    let audit = settings.audit_log.as_deref().map(AuditLog::open).transpose()?;
+pub fn start(node: NodeName, level: &LogFilter, format: LogFormat, audit: Option<&Path>) -> Result<Repeats, Failure> {
+    let audit = audit.map(AuditLog::open).transpose()?;
     let audit_level = if audit.is_some() { "info" } else { "off" };
-    let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level}", directives(&settings.log_level)));
+    // The library `s3s` logs signatures, and each refused request as an error.
+    let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
     let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     let repeats = Repeats::default();
-    let started = match settings.log_format {
+    let started = match format {
         LogFormat::Text => subscriber
             .with_ansi(false)
             .map_event_format(|inner| Named { opening: format!("{node} "), replaces: "", inner })

@@ -13,6 +13,8 @@ pub struct UserReport {
     pub name: String,
     /// The groups of the user, without `everyone`.
     pub groups: Vec<String>,
+    /// The number of buckets that the user may own.
+    pub buckets_max: u32,
 }
 
 /// A user, and what it may use.
@@ -54,8 +56,8 @@ pub(super) fn right_words(rights: Rights) -> Vec<&'static str> {
 }
 
 impl From<UserInfo> for UserReport {
-    fn from(UserInfo { name, groups }: UserInfo) -> UserReport {
-        UserReport { name, groups }
+    fn from(UserInfo { name, groups, buckets_max }: UserInfo) -> UserReport {
+        UserReport { name, groups, buckets_max }
     }
 }
 

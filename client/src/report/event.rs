@@ -20,7 +20,7 @@ pub struct EventReport {
     /// When the decision was made, as in RFC 3339.
     pub time: String,
     /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery`,
-    /// `session`, `access`, `quota` or `redundancy`.
+    /// `session`, `access`, `bucket`, `quota` or `redundancy`.
     pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
@@ -65,7 +65,13 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::MembershipSet { .. }
         | Decision::GrantChanged { .. }
         | Decision::KeyRevoked { .. }
+        | Decision::AccessKeyCreated { .. }
+        | Decision::AccessKeyRevoked { .. }
+        | Decision::KeySecretExported { .. }
+        | Decision::KeySecretImported { .. }
+        | Decision::BucketLimitSet { .. }
         | Decision::RevocationsReturned { .. } => "access",
+        Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
         Decision::RedundancySet { .. } => "redundancy",
     }
@@ -139,6 +145,17 @@ fn sentence(decision: &Decision) -> String {
                 0 => format!("{by} has set {place} to {copies}"),
                 _ => format!("{by} has set {place} and {} to {copies}", count(*others, "other name", "other names")),
             }
+        }
+        Decision::AccessKeyCreated { by, id, user, is_imported } => {
+            format!("{by} has {} the access key {id} for {user}", if *is_imported { "imported" } else { "created" })
+        }
+        Decision::AccessKeyRevoked { by, id, user } => format!("{by} has revoked the access key {id} of {user}"),
+        Decision::KeySecretExported { by } => format!("{by} has exported the secret of all access keys"),
+        Decision::KeySecretImported { by } => format!("{by} has imported the secret of all access keys"),
+        Decision::BucketCreated { by, place, owner } => format!("{by} has created the bucket {place} for {owner}"),
+        Decision::BucketRemoved { by, place } => format!("{by} has removed the bucket {place}"),
+        Decision::BucketLimitSet { by, user, buckets } => {
+            format!("{by} has allowed {user} to own {}", count((*buckets).into(), "bucket", "buckets"))
         }
         Decision::UnknownChunksDiscarded { by } => {
             format!("{by} has given up the chunks of files that recoveries have lost")

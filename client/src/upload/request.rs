@@ -1,5 +1,6 @@
 //! The options of an upload.
 
+use crate::memory::TransferMemory;
 use crate::progress::Progress;
 use crate::settings::PARALLEL_DEFAULT;
 use crate::writer::Replace;
@@ -60,6 +61,8 @@ pub struct StageRequest<'a> {
     pub replication: Option<u8>,
     /// Number of chunks to send at the same time, as in [`UploadRequest::parallel`].
     pub parallel: usize,
+    /// A further limit on the memory for chunks, which other transfers can share.
+    pub memory: Option<TransferMemory>,
     /// The modification time of the source file. Without it, the upload resumes no other one, and cannot be resumed.
     pub source_time: Option<FileTime>,
     /// Whether to resume an interrupted upload of the same source file.
@@ -78,6 +81,7 @@ impl StageRequest<'_> {
             chunk_size: ChunkSize::default(),
             replication: None,
             parallel: PARALLEL_DEFAULT,
+            memory: None,
             source_time: None,
             resume: Resume::Never,
             progress: &(),
@@ -91,7 +95,8 @@ impl<'a> From<&UploadRequest<'a>> for StageRequest<'a> {
         let target = request.replace.upload_target(request.name.clone().into());
         // Nobody may take over an append, because another client may be appending the same source.
         let source_time = (request.replace != Replace::Append).then_some(request.attributes.modified);
-        StageRequest { target, size_hint, chunk_size, replication, parallel, source_time, resume, progress }
+        let memory = None;
+        StageRequest { target, size_hint, chunk_size, replication, parallel, memory, source_time, resume, progress }
     }
 }
 

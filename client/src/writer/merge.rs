@@ -69,7 +69,7 @@ pub(super) fn make_room<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: Fi
         let target = match &commit.target {
             CommitTarget::Path(path, _) => FileTarget::Path(path.clone()),
             CommitTarget::Inode(inode) => FileTarget::Inode(*inode),
-            CommitTarget::Nameless(..) => return Ok(None),
+            CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => return Ok(None),
         };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
         if !removes(commit, span) {

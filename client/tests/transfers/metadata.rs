@@ -420,13 +420,21 @@ impl Dispatch for Member {
                 OpenEntry::METHOD => {
                     let open = |r: OpenEntry| {
                         let entry = metadata.with(|it| it.find(&r.target));
-                        Ok(OpenedEntry { entry, rights: Rights::ALL, locations: GroupPage::default() })
+                        Ok(OpenedEntry {
+                            entry,
+                            rights: Rights::ALL,
+                            is_sealed: false,
+                            locations: GroupPage::default(),
+                        })
                     };
                     answer(inbound, metadata, leading, open).await;
                 }
                 FindEntry::METHOD => {
-                    let found =
-                        |target| FoundEntry { entry: metadata.with(|it| it.find(&target)), rights: Rights::ALL };
+                    let found = |target| FoundEntry {
+                        entry: metadata.with(|it| it.find(&target)),
+                        rights: Rights::ALL,
+                        is_sealed: false,
+                    };
                     answer(inbound, metadata, leading, |r: FindEntry| Ok(found(r.target))).await;
                 }
                 ListFiles::METHOD => answer(inbound, metadata, leading, |r| Ok(metadata.with(|it| it.list(&r)))).await,

@@ -101,7 +101,9 @@ impl Namespace {
         let present = match &commit.target {
             CommitTarget::Path(path, _) => self.stat(&FileTarget::Path(path.clone())).ok(),
             CommitTarget::Inode(inode) => Some(self.stat(&FileTarget::Inode(*inode))?),
-            CommitTarget::Nameless(..) => return Err(Refusal::UnknownMethod),
+            CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => {
+                return Err(Refusal::UnknownMethod);
+            }
         };
         match (commit.expect, present.as_ref().map(FileInfo::revision)) {
             (Expect::Absent, Some(_)) => return Err(Refusal::NameExists),
@@ -140,7 +142,7 @@ impl Namespace {
         file.extents = if file.blob.is_some() { 0 } else { u32::try_from(extents.len()).unwrap() };
         self.revisions.insert(file.revision(), extents);
         self.inodes.insert(file.inode, ListEntry::File(file.clone()));
-        Ok(Committed { file, previous, crowded: Vec::new() })
+        Ok(Committed { file, previous, crowded: Vec::new(), object: None })
     }
 
     pub fn delete(&mut self, key: RequestKey, request: DeleteFile) -> Result<FileInfo, Refusal> {

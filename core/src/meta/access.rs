@@ -8,11 +8,15 @@
 //!
 //! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners of inodes.
 
+pub mod bucket;
+pub mod bucket_setting;
 pub mod change;
 pub mod grant;
+pub mod key;
 mod listing;
 mod lock;
 pub mod lost_claim;
+mod object;
 mod permit;
 mod query;
 mod upload;
@@ -23,20 +27,32 @@ mod way;
 pub use permit::Permit;
 
 use crate::id::{InodeId, Revision};
-use crate::meta::cluster::revocation;
-use crate::meta::inode::requester::Requester;
+use crate::meta::cluster::{access_key, revocation};
+use crate::meta::inode::requester::{NOBODY, Requester};
 use crate::meta::inode::{description, inodes, version};
 use crate::meta::record::Caller;
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::path;
-use crate::model::{FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights};
+use crate::model::{BucketRefusal, FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights, Signer};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 
 /// What one caller may do in one view of the state. Its public methods are the queries of clients.
 pub struct Access<'v> {
-    view: &'v dyn StateReader,
+    pub(super) view: &'v dyn StateReader,
     requester: Requester,
+}
+
+/// Returns the user whose rights a caller has. Fails if its access key is revoked.
+pub(super) fn user_of(view: &dyn StateReader, caller: &Caller) -> Result<String, MetadataError> {
+    match caller {
+        Caller::Signed { signer: Signer::Anonymous, .. } => Ok(NOBODY.to_owned()),
+        Caller::Signed { signer: Signer::Key(id, salt), .. } => match access_key::find(view, id)?.info {
+            info if info.salt == *salt => Ok(info.user),
+            _ => Err(BucketRefusal::NoSuchAccessKey.into()),
+        },
+        _ => Ok(caller.name().to_owned()),
+    }
 }
 
 /// How far a path leads.
@@ -51,12 +67,20 @@ impl<'v> Access<'v> {
     /// Reads the groups of a caller.
     ///
     /// # Errors
-    /// [`Refusal::Revoked`] if the user was removed.
+    /// [`Refusal::Revoked`] if the user was removed, [`BucketRefusal::NoSuchAccessKey`].
     pub fn of(view: &'v dyn StateReader, caller: &Caller) -> Result<Access<'v>, MetadataError> {
-        if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(caller.name().to_owned()))? {
+        let user = user_of(view, caller)?;
+        if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))? {
             return Err(Refusal::Revoked.into());
         }
-        Ok(Access { view, requester: Requester::read(view, caller.name(), caller.is_privileged())? })
+        let requester = Requester::read(view, &user, caller.is_privileged())?;
+        Ok(Access { view, requester: requester.signed(matches!(caller, Caller::Signed { .. })) })
+    }
+
+    /// Returns the name of the user whose rights the caller has.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.requester.user
     }
 
     /// Checks that the caller is an administrator, or the cluster itself.

@@ -1,5 +1,6 @@
 //! The cluster itself: its settings, storage nodes, history, events and executed requests.
 
+pub mod access_key;
 pub mod allotment;
 pub mod event;
 pub mod history;

@@ -3,7 +3,9 @@
 pub mod admission;
 pub mod change;
 pub mod checked;
+pub mod multipart;
 pub mod new_content;
+pub mod new_file;
 pub mod open_upload;
 pub mod resume;
 pub mod small_file;

@@ -1,5 +1,6 @@
 //! Files and directories by their ids: versions, extents and the trash. Nothing here follows a path.
 
+pub mod bucket;
 pub mod content;
 pub mod description;
 pub mod extent;
@@ -13,6 +14,7 @@ pub mod need;
 pub mod quota;
 pub mod requester;
 pub mod reservation;
+pub mod retention;
 pub mod trash;
 pub mod usage;
 pub mod version;

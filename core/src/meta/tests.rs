@@ -26,6 +26,7 @@ mod mark;
 mod membership;
 mod merge;
 mod model;
+mod object;
 mod oracle;
 mod overlay;
 mod proof;
@@ -168,6 +169,8 @@ pub struct Machine {
     pub leadership: LeadershipId,
     /// The name of the client that sends the next requests. Only [`ADMIN`] passes every check of rights.
     pub user: &'static str,
+    /// If present, the next requests come through a gateway instead.
+    pub signer: Option<Signer>,
     /// The operation of the next requests.
     pub operation: OperationId,
     /// True if all tables are checked after each entry.
@@ -206,7 +209,11 @@ impl Machine {
     }
 
     fn caller(&self) -> Caller {
-        if self.user == ADMIN { Caller::Admin(ADMIN.to_owned()) } else { Caller::Client(self.user.to_owned()) }
+        match self.signer.clone() {
+            Some(signer) => Caller::Signed { gateway: "gateway/1".to_owned(), signer },
+            None if self.user == ADMIN => Caller::Admin(ADMIN.to_owned()),
+            None => Caller::Client(self.user.to_owned()),
+        }
     }
 
     /// Returns the queries of the client.

@@ -11,7 +11,7 @@
 //! | `O_TRUNC` and write | the written bytes | none | inode | `Replace` |
 //! | merge | bytes that the file has | what was read | inode | `Merge` |
 
-use super::{AttributeChange, FileAttributes, FileInfo, FilePath};
+use super::{AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject};
 use crate::id::{InodeId, Revision};
 use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
@@ -70,6 +70,10 @@ pub enum CommitTarget {
     /// A new inode without a name. It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It has the rights and
     /// the quotas of this directory, which may be in the trash. If the directory is gone, it has those of the root.
     Nameless(InodeId, NewInode),
+    /// A new object. The mode must be `Replace`, and the expectation `Any`.
+    Object(Box<NewObject>),
+    /// A part of a multipart upload, with the same mode and expectation.
+    Part(Box<NewPart>),
 }
 
 /// The properties of a file that a commit creates.
@@ -120,6 +124,8 @@ pub struct Committed {
     /// Ranges with so many extents that the caller should merge them. Few commits report the same range, so that clients seldom
     /// merge it at once.
     pub crowded: Vec<FileSpan>,
+    /// The version and the digests, if the target is an object or a part.
+    pub object: Option<StoredObject>,
 }
 
 /// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`]. A mount needs the id of a file before

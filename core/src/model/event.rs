@@ -1,6 +1,6 @@
 //! What the cluster and its operators have decided.
 
-use super::{ChangedGrant, ChangedQuota, EventPlace, NodeAddress, NodeMode, Principal, Quota};
+use super::{AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, NodeAddress, NodeMode, Principal, Quota};
 use crate::id::{History, KeyId, NodeId, SessionId};
 use crate::liveness::HealthChange;
 use crate::location::Location;
@@ -205,6 +205,61 @@ pub enum Decision {
         /// Number of other files that the same user gave the same number right afterwards.
         others: u64,
     },
+    /// An access key was created or imported.
+    AccessKeyCreated {
+        /// Who has created it.
+        by: String,
+        /// The id of the key.
+        id: AccessKeyId,
+        /// The user whose rights it has.
+        user: String,
+        /// True if it comes from another system.
+        is_imported: bool,
+    },
+    /// An access key was revoked.
+    AccessKeyRevoked {
+        /// Who has revoked it.
+        by: String,
+        /// The id of the key.
+        id: AccessKeyId,
+        /// The user whose rights it had.
+        user: String,
+    },
+    /// An administrator received the secret from which those of access keys are derived.
+    KeySecretExported {
+        /// The name of the administrator.
+        by: String,
+    },
+    /// An administrator gave that secret back after a recovery.
+    KeySecretImported {
+        /// The name of the administrator.
+        by: String,
+    },
+    /// A bucket was created, or a directory became one.
+    BucketCreated {
+        /// Who has created it.
+        by: String,
+        /// Its directory.
+        place: EventPlace,
+        /// The user for whom it counts.
+        owner: String,
+    },
+    /// A bucket was removed.
+    BucketRemoved {
+        /// Who has removed it.
+        by: String,
+        /// Its directory.
+        place: EventPlace,
+    },
+    /// An administrator set how many buckets a user may own.
+    BucketLimitSet {
+        /// The name of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The number of buckets.
+        buckets: u32,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -224,6 +279,8 @@ impl Decision {
         match self {
             Decision::GrantChanged { change: ChangedGrant { place, .. }, .. }
             | Decision::QuotaChanged { change: ChangedQuota { place, .. }, .. }
+            | Decision::BucketCreated { place, .. }
+            | Decision::BucketRemoved { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
             Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
             _ => None,
@@ -267,6 +324,13 @@ impl Decision {
             | Decision::GrantChanged { .. }
             | Decision::QuotaChanged { .. }
             | Decision::RedundancySet { .. }
+            | Decision::AccessKeyCreated { .. }
+            | Decision::AccessKeyRevoked { .. }
+            | Decision::KeySecretExported { .. }
+            | Decision::KeySecretImported { .. }
+            | Decision::BucketCreated { .. }
+            | Decision::BucketRemoved { .. }
+            | Decision::BucketLimitSet { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

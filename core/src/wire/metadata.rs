@@ -12,6 +12,7 @@ mod event;
 mod file;
 mod forward;
 mod listing;
+mod object;
 mod once;
 mod operation;
 mod resume;
@@ -28,6 +29,7 @@ pub use event::*;
 pub use file::*;
 pub use forward::*;
 pub use listing::*;
+pub use object::*;
 pub use once::Once;
 pub use operation::*;
 pub use resume::*;
@@ -36,8 +38,8 @@ pub use session::*;
 pub use upload::*;
 pub use usage::*;
 
-pub use crate::model::access::*;
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
+pub use crate::model::{access::*, access_key::*, bucket::*, object::*};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upload::*};
 

@@ -23,14 +23,14 @@ crate::requests! {
     /// Requests about files, directories and the cluster. Every metadata node serves `who_leads` and
     /// `forward_request`, and the metadata leader serves all others. A forwarded request gets its usual reply.
     pub NAMESPACE: Namespace {
-        1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata] Write;
-        2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata] Write;
-        3  commit           Once<Commit>             => Committed         [Client, Metadata] Write;
+        1  create_blob      CreateBlob               => CreatedBlob       [Client, Metadata, Gateway] Write;
+        2  allocate_group   AllocateGroup            => GroupPlacement    [Client, Metadata, Gateway] Write;
+        3  commit           Once<Commit>             => Committed         [Client, Metadata, Gateway] Write;
         4  stat_file        StatFile                 => FileInfo          [Client, Metadata] Lookup;
         5  list_files       ListFiles                => EntryPage         [Client, Metadata] List;
-        6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata] Read;
+        6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata, Gateway] Read;
         7  delete_file      Once<DeleteFile>         => FileInfo          [Client, Metadata] Write;
-        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage] Role;
+        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage, Gateway] Role;
         9  list_nodes       ListNodes                => NodePage          [Client, Metadata] Observer;
         10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata] Observer;
         11 move_name        Once<MoveName>           => MovedName         [Client, Metadata] Write;
@@ -41,19 +41,19 @@ crate::requests! {
         16 list_level       ListLevel                => EntryPage         [Client, Metadata] List;
         17 list_uploads     ListUploads              => UploadList        [Client, Metadata] List;
         18 node_history     NodeHistory              => NodeHealthHistory [Client, Metadata] Observer;
-        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata] User;
+        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata, Gateway] User;
         20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata]  Admin;
         21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata]  Admin;
-        22 forward_request  ForwardRequest           => ()                [Client]           Role;
+        22 forward_request  ForwardRequest           => ()                [Client, Gateway]           Role;
         23 serve_forwarded  ServeForwarded           => ()                [Metadata]         Role;
         24 read_backup      ReadBackup               => BackupPage        [Admin, Metadata, Storage] Role;
         25 make_directory   Once<MakeDirectory>      => DirectoryInfo     [Client, Metadata] Write;
         26 remove_directory Once<RemoveDirectory>    => ()                [Client, Metadata] Write;
         27 make_link        Once<MakeLink>           => ListEntry         [Client, Metadata] Write;
-        28 list_extents     ListExtents              => ExtentList        [Client, Metadata] Read;
+        28 list_extents     ListExtents              => ExtentList        [Client, Metadata, Gateway] Read;
         29 list_deleted     ListDeleted              => DeletedPage       [Client, Metadata] List;
         30 delete_files     Once<DeleteFiles>        => Vec<bool>         [Client, Metadata] Write;
-        31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata] Write;
+        31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata, Gateway] Write;
         32 reserve_inodes   Once<ReserveInodes>      => Range<InodeId>    [Client, Metadata] User;
         33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata]  Admin;
         34 count_copies     CountCopies              => CountedCopies     [Client, Metadata] Observer;
@@ -93,8 +93,33 @@ crate::requests! {
         68 list_usage       ListUsage                => UsagePage         [Client, Metadata] List;
         69 list_quotas      ListQuotas               => QuotaPage         [Client, Metadata] User;
         70 show_space       ShowSpace                => Space             [Client, Metadata] User;
-        71 abort_upload     AbortUpload              => bool              [Client, Metadata] Write;
+        71 abort_upload     AbortUpload              => bool              [Client, Metadata, Gateway] Write;
         72 check_usage      CheckUsage               => CheckedUsage      [Admin, Metadata]  Admin;
+        73 serve_signed     ServeSigned              => ()                [Gateway]          Role;
+        74 create_access_key Once<CreateAccessKey>   => AccessKey         [Client, Metadata] User;
+        75 revoke_access_key Once<RevokeAccessKey>   => AccessKeyInfo     [Client, Metadata] User;
+        76 list_access_keys ListAccessKeys           => Vec<AccessKeyInfo> [Client, Metadata] User;
+        77 fetch_access_key FetchAccessKey           => AccessKey         [Gateway]          Role;
+        78 export_key_secret ExportKeySecret         => KeySecret         [Admin]            Admin;
+        79 import_key_secret Once<ImportKeySecret>   => ()                [Admin]            Admin;
+        80 set_bucket_limit Once<SetBucketLimit>     => ()                [Admin, Metadata]  Admin;
+        81 create_bucket    Once<CreateBucket>       => BucketInfo        [Client, Metadata, Gateway] User;
+        82 remove_bucket    Once<RemoveBucket>       => ()                [Client, Metadata, Gateway] Manage;
+        83 change_bucket    Once<ChangeBucket>       => ChangedGrants     [Client, Metadata, Gateway] Manage;
+        84 find_bucket      FindBucket               => FoundBucket       [Client, Metadata, Gateway] Lookup;
+        85 show_bucket      ShowBucket               => BucketDetails     [Client, Metadata, Gateway] Manage;
+        86 list_buckets     ListBuckets              => Vec<BucketInfo>   [Client, Metadata, Gateway] User;
+        87 open_object      OpenObject               => OpenedObject      [Client, Metadata, Gateway] Read;
+        88 list_objects     ListObjects              => KeyPage<ObjectSummary> [Client, Metadata, Gateway] List;
+        89 list_versions    ListVersions             => KeyPage<ObjectSummary> [Client, Metadata, Gateway] List;
+        90 put_directory    Once<PutDirectory>       => StoredObject      [Client, Metadata, Gateway] Write;
+        91 delete_objects   Once<DeleteObjects>      => Vec<DeletionResult> [Client, Metadata, Gateway] Write;
+        92 change_object    Once<ChangeObject>       => Option<ObjectVersion> [Client, Metadata, Gateway] Write;
+        93 create_multipart Once<CreateMultipart>    => MultipartId       [Client, Metadata, Gateway] Write;
+        94 complete_multipart Once<CompleteMultipart> => StoredObject     [Client, Metadata, Gateway] Write;
+        95 abort_multipart  Once<AbortMultipart>     => ()                [Client, Metadata, Gateway] Write;
+        96 list_multiparts  ListMultiparts           => KeyPage<MultipartInfo> [Client, Metadata, Gateway] List;
+        97 list_parts       ListParts                => PartPage          [Client, Metadata, Gateway] Write;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -110,8 +135,8 @@ crate::requests! {
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.
     pub CHUNKS: Chunks {
-        1  write_chunk     WriteChunk     => WriteReply        [Client] Token;
-        2  read_chunk      ReadChunk      => ReadAnswer        [Client] Token;
+        1  write_chunk     WriteChunk     => WriteReply        [Client, Gateway] Token;
+        2  read_chunk      ReadChunk      => ReadAnswer        [Client, Gateway] Token;
         3  held_chunks     HeldChunks     => HeldChunkList     [Client] Token;
         4  check_copies    CheckCopies    => CheckedCopies     [Client] Token;
     }

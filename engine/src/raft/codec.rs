@@ -13,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// The version byte of all stored values.
-const STORED_VERSION: u8 = 12;
+const STORED_VERSION: u8 = 13;
 /// No log reaches a higher index. Decoding refuses one, so that adding to an index cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 

@@ -20,7 +20,8 @@ use super::state::{LogProgress, MemberProgress, RaftState};
 use super::writer::LogWriter;
 use super::{RaftFailure, StateView, backup};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::meta::{Caller, HistoryProgress, LogCommand, MetadataError, StateReader, StorageNodes};
+use dfs_core::meta::{Access, Caller, HistoryProgress, LogCommand, MetadataError, Proposal, StateReader, StorageNodes};
+use dfs_core::model::Signer;
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -79,7 +80,22 @@ impl RaftHandle {
     /// # Errors
     /// Those of [`RaftHandle::write`].
     pub async fn write_for<C: LogCommand>(&self, caller: &Caller, command: C) -> Result<C::Outcome, Refusal> {
-        self.writer.write(caller.clone(), command).await
+        let proposal = command.into();
+        if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
+            Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
+        }
+        C::outcome(self.writer.write_proposal(caller.clone(), proposal).await?).ok_or(Refusal::Internal)
+    }
+
+    /// Refuses a command before it is in the log. Anybody can send requests without a key, and they must not fill it.
+    async fn check_rights(&self, caller: Caller, proposal: Proposal) -> Result<(), Refusal> {
+        self.look_up(move |view| proposal.check(&Access::of(view, &caller)?)).await
+    }
+
+    /// Returns the user of the access key that has signed a request, for events and the audit log. Returns `None` for other
+    /// callers, and if the state of this node has no such key.
+    pub async fn key_user(&self, caller: &Caller) -> Option<String> {
+        self.writer.key_user(caller).await
     }
 
     /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.

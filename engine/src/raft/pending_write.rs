@@ -20,6 +20,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// An entry that waits to be appended to the log.
+pub(super) struct QueuedWrite {
+    pub(super) entry: Entry,
+    /// It is recorded with the result, because the caller can stop waiting.
+    pub(super) audited: Option<AuditedChange>,
+    pub(super) end: WriteEnd,
+}
+
 /// Receives the result of a write.
 pub(super) type PendingWrite = watch::Receiver<Option<Applied>>;
 
@@ -65,12 +73,10 @@ impl PendingWrites {
 }
 
 /// Appends entries to the log together, and ends their writes with the results.
-pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<(Entry, WriteEnd)>) {
-    let (entries, ends): (Vec<Entry>, Vec<WriteEnd>) = writes.into_iter().unzip();
-    // They are recorded here, because a caller can stop waiting for the result.
-    let audited: Vec<_> = entries.iter().map(AuditedChange::of).collect();
+pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<QueuedWrite>) {
+    let (entries, ends): (Vec<Entry>, Vec<_>) = writes.into_iter().map(|it| (it.entry, (it.end, it.audited))).unzip();
     let Ok(mut results) = raft.client_write_many(entries).await else { return };
-    for (end, audited) in ends.into_iter().zip(audited) {
+    for (end, audited) in ends {
         let Some(Ok(written)) = results.next().await else { return };
         if written.is_ok() {
             end.writes.0.lock().committed_at = Some(Instant::now());

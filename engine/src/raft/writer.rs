@@ -1,11 +1,13 @@
 //! Writes commands to the replicated log, and waits for their outcomes.
 
 use super::local_member::LocalMember;
-use super::pending_write::{PendingWrite, PendingWrites, WriteEnd, propose};
+use super::pending_write::{PendingWrite, PendingWrites, QueuedWrite, propose};
 use super::types::TypeConfig;
+use crate::audit::{self, AuditedChange};
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::id::NodeName;
-use dfs_core::meta::{self, Caller, ConfirmPosition, Entry, LogCommand, Outcome};
+use dfs_core::meta::{self, Access, Caller, ConfirmPosition, Entry, LogCommand, Outcome, Proposal};
+use dfs_core::model::Signer;
 use dfs_core::position::LogPosition;
 use dfs_core::refusal::Refusal;
 use dfs_transport::world::WallClock;
@@ -30,7 +32,7 @@ pub(super) struct LogWriter {
     local: Arc<LocalMember>,
     wall_clock: Arc<dyn WallClock>,
     writes: PendingWrites,
-    proposals: Batcher<(Entry, WriteEnd)>,
+    proposals: Batcher<QueuedWrite>,
 }
 
 impl LogWriter {
@@ -42,6 +44,12 @@ impl LogWriter {
     /// Writes a command to the replicated log, waits until this metadata node has applied the command, and returns its
     /// outcome. If an equal command (apart from the chosen storage nodes) is already being written, waits for that one.
     pub(super) async fn write<C: LogCommand>(&self, caller: Caller, command: C) -> Result<C::Outcome, Refusal> {
+        C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
+    }
+
+    /// Like [`LogWriter::write`], for a command of any type.
+    pub(super) async fn write_proposal(&self, caller: Caller, command: Proposal) -> Result<Outcome, Refusal> {
+        let key_user = if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
         let mut entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
@@ -54,10 +62,16 @@ impl LogWriter {
         let (write, end) = self.writes.join(entry.request_digest())?;
         if let Some(end) = end {
             // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
-            let raft = self.local.raft();
-            self.proposals.add((entry, end), |writes| propose(raft, writes));
+            let (raft, audited) = (self.local.raft(), AuditedChange::of(&entry, key_user));
+            self.proposals.add(QueuedWrite { entry, audited, end }, |writes| propose(raft, writes));
         }
-        C::outcome(self.result_of(write).await?).ok_or(Refusal::Internal)
+        self.result_of(write).await
+    }
+
+    /// Implements [`RaftHandle::key_user`](super::RaftHandle::key_user).
+    pub(super) async fn key_user(&self, caller: &Caller) -> Option<String> {
+        let caller = matches!(caller, Caller::Signed { signer: Signer::Key(..), .. }).then(|| caller.clone())?;
+        self.local.read_local(move |view| Access::of(view, &caller).map(|access| access.user().to_owned())).await.ok()
     }
 
     /// Checks that this metadata node is the leader, and that a quorum has acknowledged it recently.

@@ -4,6 +4,8 @@ use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
 use crate::{InodeNumber, ProcessTree};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use tokio::time::Instant;
 
 /// The threads that have made requests lately, and their ancestors. Ids are reused, so it is emptied regularly.
@@ -54,6 +56,21 @@ impl ProcessTree for ProcessCache {
             OpenInodes::Known(inodes) => inodes.contains(&inode.0),
             OpenInodes::Hidden => true,
         }
+    }
+
+    fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool {
+        let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
+        descriptors.flatten().any(|descriptor| {
+            // Files of other file systems can have the same number.
+            let has_name = |path: PathBuf| path.file_name().is_some_and(|last| last.as_bytes() == name);
+            if !std::fs::read_link(descriptor.path()).is_ok_and(has_name) {
+                return false;
+            }
+            let path = format!("/proc/{process}/fdinfo/{}", descriptor.file_name().display());
+            let text = std::fs::read(path).unwrap_or_default();
+            let flags = field::<String>(&text, "flags:").and_then(|octal| i32::from_str_radix(&octal, 8).ok());
+            field(&text, "ino:") == Some(inode.0) && flags.is_some_and(|it| it & libc::O_ACCMODE != libc::O_RDONLY)
+        })
     }
 }
 

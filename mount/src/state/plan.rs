@@ -1,6 +1,7 @@
 //! Decides which commit stores the pending changes of a file, and what its result or refusal means.
 
 use super::{InodeState, NewFile, PendingChanges, StoredEntry};
+use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::FileInfo;
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
@@ -8,6 +9,7 @@ use dfs_core::wire::metadata::{
     UploadTarget,
 };
 use rustix::io::Errno;
+use std::ops::Range;
 use tokio::time::Instant;
 
 impl InodeState {
@@ -15,15 +17,18 @@ impl InodeState {
     pub fn plan_commit(&self) -> Commit<()> {
         let (size, ranges) = (self.size(), self.pending.dirty.edited(self.base_size()));
         let base = self.base().map(|base| base.info.revision());
-        let whole = |target, expect| Commit { base, ranges, ..Commit::whole(target, expect, size) };
-        let StoredEntry::NewFile(NewFile { path, is_reserved, .. }) = &self.stored else {
-            let file = self.file().expect("a directory has no pending bytes");
-            return self.plan_edit(&file.info, whole(CommitTarget::Inode(self.id), Expect::Any));
-        };
+        let whole = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
+        let is_reserved = matches!(self.stored, StoredEntry::NewFile(NewFile { is_reserved: true, .. }));
         let new = NewInode { id: is_reserved.then_some(self.id), ..self.shown_attributes().into() };
-        match path {
-            Some(path) => whole(CommitTarget::Path(path.clone(), new), Expect::Absent),
-            None => whole(CommitTarget::Nameless(self.parent, new), Expect::Any),
+        if let Some(commit) = self.plan_draft(new, &whole) {
+            return commit;
+        }
+        match (self.file(), self.new_path()) {
+            (Some(file), _) => self.plan_edit(&file.info, whole),
+            (None, Some(path)) => {
+                Commit { target: CommitTarget::Path(path.clone(), new), expect: Expect::Absent, ..whole }
+            }
+            (None, None) => Commit { target: CommitTarget::Nameless(self.parent, new), ..whole },
         }
     }
 
@@ -43,8 +48,19 @@ impl InodeState {
         }
     }
 
+    /// Returns the written bytes if their upload should start now, with a write at `offset`. Streamed bytes are lost if their
+    /// upload fails, so this is only for bytes that extend the file or continue a stream.
+    pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
+        let run = self.pending.dirty.run().filter(|run| run.end == offset && offset - run.start >= STREAM_BYTES_MIN)?;
+        let is_new_data = run.start >= self.base_size() || Some(run.start) == self.stream_end;
+        (is_new_data && !self.is_nameless() && self.store_error().is_none()).then_some(run)
+    }
+
     /// Returns what uploads for this file are meant for.
     pub fn upload_target(&self) -> UploadTarget {
+        if let Some(draft) = &self.draft {
+            return draft.upload_target();
+        }
         match &self.stored {
             StoredEntry::NewFile(NewFile { path: Some(path), .. }) => UploadTarget::Replace(path.clone()),
             StoredEntry::NewFile(_) => UploadTarget::Nameless(self.parent),
@@ -58,8 +74,13 @@ impl InodeState {
         let is_expected = previous == self.file().map(|known| known.info.revision()) && file.size == self.size();
         let generation = self.generation + u64::from(!is_expected);
         self.stream_end = self.pending.dirty.run().filter(|_| self.pending.dirty.is_streamed()).map(|run| run.end);
+        let session = self.pending.session;
+        self.handle_draft_stored();
         self.rebase(file);
         (self.pending, self.generation, self.touched) = (PendingChanges::default(), generation, None);
+        // A staged draft still depends on its locks.
+        self.depend_on(session);
+        self.end_unused_draft(now);
         (self.known_since, self.refreshed) = (now, Some(now));
     }
 

@@ -1,5 +1,6 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
+use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{ChunkSize, FileName, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
@@ -87,7 +88,7 @@ fn each_kind_of_change_has_its_commit() {
     let plan = |state: &InodeState| {
         let commit = state.plan_commit();
         match commit.target {
-            CommitTarget::Nameless(..) => None,
+            CommitTarget::Nameless(..) | CommitTarget::Object(_) | CommitTarget::Part(_) => None,
             CommitTarget::Path(_, new) => Some((new.id, commit.mode, commit.expect)),
             CommitTarget::Inode(id) => Some((Some(id), commit.mode, commit.expect)),
         }
@@ -130,7 +131,7 @@ fn an_append_after_changes_of_others_drops_the_cache() {
         let (mut state, now) = known();
         state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
-        state.handle_stored(Committed { file: info(12, 110), previous, crowded: Vec::new() }, now);
+        state.handle_stored(Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None }, now);
         state.generation
     });
     assert_eq!(generations, [0, 1]);
@@ -184,7 +185,7 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     let (mut state, now) = known();
     assert!(write(&mut state, 100));
     state.pending.dirty.stream();
-    state.handle_stored(Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new() }, now);
+    state.handle_stored(Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None }, now);
     assert!(write(&mut state, 100 + STREAM_BYTES_MIN));
 }
 

@@ -48,6 +48,9 @@ impl InodeState {
         if !self.has_changes() || self.is_nameless() || self.withholds_truncation() {
             return false;
         }
+        if self.is_open_draft() && self.store_error().is_none() {
+            return false;
+        }
         let pending = &mut self.pending;
         match &mut pending.schedule {
             StoreSchedule::Unplanned => {
@@ -101,9 +104,12 @@ impl InodeState {
     pub fn handle_lost(&mut self, cause: StoreError, now: Instant) {
         self.discard_changes(now);
         (self.losses.count, self.losses.error) = (self.losses.count + 1, cause.into());
-        if self.new_path().is_some() && (self.writers == 0 || matches!(cause, StoreError::Final(_))) {
+        let is_final = self.writers == 0 || matches!(cause, StoreError::Final(_));
+        // A draft would become a version that lacks bytes.
+        if self.new_path().is_some() && is_final || self.draft.is_some() {
             self.losses.includes_name = true;
             self.handle_unlinked(now);
+            self.end_unused_draft(now);
         }
     }
 

@@ -43,7 +43,7 @@ impl Volume {
             accessed: attributes.accessed.unwrap_or(attributes.modified),
             changed: state.shown_changed(),
             mode: shown_mode.map_or(mode, u32::from) as u16,
-            links: state.links,
+            links: state.links.max(state.is_unpublished().into()),
             device,
             valid: if may_change { Duration::ZERO } else { CACHE_TIME },
             owner: attributes.owner.unwrap_or(self.owner),
@@ -72,6 +72,9 @@ impl Volume {
         if size.is_some() && file.is_none() {
             self.confirm(inode).await?;
             self.require(inode, Right::Write.into()).await?;
+            if inode.state.lock().is_sealed {
+                return Err(Errno::PERM);
+            }
         }
         let mut lock = inode.lock().await;
         file.map_or(Ok(()), OpenFile::check)?;
@@ -80,7 +83,7 @@ impl Volume {
         } else if change == AttributeChange::default() {
             return Ok(());
         } else if inode.state.lock().conflicts_with(false) {
-            lock = self.store(inode, lock).await?;
+            lock = self.store_early(inode, lock).await?;
         }
         if !inode.state.lock().has_changes() {
             return self.store_attributes(inode, &lock, change, None, session).await;
@@ -102,7 +105,7 @@ impl Volume {
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
         let mut lock = inode.lock().await;
-        if inode.state.lock().is_new() {
+        if inode.state.lock().is_local() {
             lock = self.store_early(inode, lock).await?;
         }
         let exists = inode.state.lock().extended.0.contains_key(&change.name);

@@ -37,7 +37,10 @@ impl From<StoreError> for CommitError {
 impl Volume {
     /// Commits the pending changes.
     pub(super) async fn commit(&self, inode: &Inode, progress: &mut StoreProgress) -> Result<(), StoreError> {
-        let path = inode.state.lock().new_path().cloned();
+        let path = {
+            let state = inode.state.lock();
+            state.new_path().or(state.published_path()).cloned()
+        };
         let touched = inode.state.lock().touched;
         let session = inode.state.lock().pending.session;
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
@@ -57,7 +60,9 @@ impl Volume {
             CommitError::NotReserved => StoreError::Final(Errno::IO),
             CommitError::Failed(error) => error,
         })?;
-        self.plan_merge(&committed);
+        if !inode.state.lock().is_sealed {
+            self.plan_merge(&committed);
+        }
         let created = committed.previous.is_none().then_some(committed.file.changed);
         inode.state.lock().handle_stored(committed, Instant::now());
         if was_undecided {

@@ -32,7 +32,8 @@ impl Volume {
     ) -> Result<u32, Errno> {
         let available = source.inode.state.lock().size().saturating_sub(span.offset);
         let length = span.length.min(available).min(COPIED_BYTES_MAX.into());
-        if length < SHARED_BYTES_MIN {
+        // A copy is an edit of its target, and a draft must become one version.
+        if length < SHARED_BYTES_MIN || target.inode.state.lock().draft.is_some() {
             return Err(CANNOT_SHARE);
         }
         let to = FileSpan { offset, length };

@@ -6,9 +6,9 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{InodeState, NewFile, StoredEntry, Validity};
+use crate::state::{Draft, InodeState, NewFile, StoredEntry, Validity};
 use dfs_client::{InodeId, Right, Rights};
-use dfs_core::wire::metadata::FileAttributes;
+use dfs_core::wire::metadata::{FileAttributes, FileType};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -111,6 +111,7 @@ impl Drop for OpenFile {
         let mut state = self.inode.state.lock();
         state.handles -= 1;
         state.writers -= u32::from(self.is_writer);
+        state.end_unused_draft(Instant::now());
         if state.handles == 0 {
             state.forget_extents();
         }
@@ -129,10 +130,15 @@ impl Volume {
         self.require(parent, Right::Write.into()).await?;
         let name = EntryName::new(parent.id, name);
         let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
-        let new = NewFile { path: Some(name.path()?), is_exclusive, is_readable, is_reserved: true };
+        let (path, is_sealed) = (name.path()?, parent.state.lock().is_sealed);
+        if is_sealed && attributes.file_type != FileType::Regular {
+            return Err(Errno::PERM);
+        }
+        let draft = is_sealed.then(|| Draft::of_new_file(path.clone(), is_exclusive));
+        let new = NewFile { path: (!is_sealed).then_some(path), is_exclusive, is_readable, is_reserved: true };
         let (id, now) = (self.reserve_id().await?, Instant::now());
         let mut state = InodeState::new(id, StoredEntry::NewFile(new), attributes, now);
-        state.parent = parent.id;
+        (state.parent, state.is_sealed, state.draft) = (parent.id, is_sealed, draft);
         state.rights = parent.state.lock().rights;
         if flags & O_TRUNC != 0 {
             state.handle_truncate(0, attributes.modified);
@@ -151,6 +157,10 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
+        if parent.state.lock().is_sealed {
+            // The file could not be linked. After this error, programs use a file with a name.
+            return Err(Errno::OPNOTSUPP);
+        }
         let new = NewFile { path: None, is_exclusive: false, is_readable: false, is_reserved: true };
         let mut state =
             InodeState::new(self.reserve_id().await?, StoredEntry::NewFile(new), attributes, Instant::now());
@@ -175,7 +185,13 @@ impl Volume {
     pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32) -> Result<OpenFile, Errno> {
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
+        let draft_lock = self.prepare_draft(inode, flags).await?;
         let file = OpenFile::new(inode, flags);
+        if let Some(lock) = draft_lock {
+            // The kernel drops its pages of a file that `open` empties.
+            self.truncate(inode, lock, 0).await?;
+            return Ok(file);
+        }
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
             self.truncate(inode, inode.lock().await, 0).await?;
@@ -228,7 +244,7 @@ impl Volume {
         if is_emptied && self.lacks_room(&file.inode).await || file.inode.state.lock().withholds_truncation() {
             return file.check();
         }
-        self.store_open(file).await
+        if self.has_further_descriptor(file).await { file.check() } else { self.store_open(file).await }
     }
 
     async fn store_open(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {

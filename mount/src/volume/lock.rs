@@ -43,6 +43,10 @@ impl Volume {
         lock: &Lock,
         waits: bool,
     ) -> Result<(), Errno> {
+        // A draft becomes another inode with each store, and locks belong to one.
+        if file.inode.state.lock().draft.is_some() {
+            return Err(Errno::NOLCK);
+        }
         // Otherwise two mounts that create the same name would lock different files.
         if file.inode.state.lock().is_new() {
             self.store_locked(&file.inode).await?;

@@ -59,7 +59,7 @@ impl Volume {
         }
         // Only a directory can have more rights than its parent.
         if !matches!(found.entry, Some(ListEntry::Directory(_))) {
-            parent.state.lock().rights = found.rights;
+            parent.state.lock().handle_rules(&found);
         }
         self.enter_found(&name, &found, asked).ok_or(Errno::NOENT)
     }
@@ -67,7 +67,7 @@ impl Volume {
     /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
     /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
     pub(super) async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
-        let is_allowed = |state: &InodeState| state.is_new() || needed.without(state.rights).is_empty();
+        let is_allowed = |state: &InodeState| state.is_local() || needed.without(state.rights).is_empty();
         if is_allowed(&inode.state.lock()) {
             return Ok(());
         } else if self.refresh(inode).await? == Validity::Gone {
@@ -76,13 +76,13 @@ impl Volume {
         if is_allowed(&inode.state.lock()) { Ok(()) } else { Err(Errno::ACCESS) }
     }
 
-    /// Like [`Volume::enter`], with the rights that the reply has.
+    /// Like [`Volume::enter`], with the rights and the seal that the reply has.
     fn enter_found(&self, name: &EntryName, found: &FoundEntry, asked: Instant) -> Option<Arc<Inode>> {
-        self.enter(name, found.entry.as_ref(), asked).inspect(|inode| inode.state.lock().rights = found.rights)
+        self.enter(name, found.entry.as_ref(), asked).inspect(|inode| inode.state.lock().handle_rules(found))
     }
 
     fn new_file(&self, name: &EntryName) -> Option<Arc<Inode>> {
-        self.live.named(name).filter(|inode| inode.state.lock().is_new())
+        self.live.named(name).filter(|inode| inode.state.lock().is_local())
     }
 
     /// Returns the inode of a name that was just listed for a walk of this thread.
@@ -116,12 +116,12 @@ impl Volume {
 
     /// Asks the cluster what has a name. The reply also locates a small file, which saves its first read a request.
     async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
-        let OpenedEntry { entry, rights, locations } =
+        let OpenedEntry { entry, rights, is_sealed, locations } =
             self.client.tree().open(FileTarget::Path(name.path()?)).await.map_err(errno)?;
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }
-        Ok(FoundEntry { entry, rights })
+        Ok(FoundEntry { entry, rights, is_sealed })
     }
 
     /// Compares what a request from the time `asked` has found under a name with the known names.
@@ -179,7 +179,7 @@ impl Volume {
         let (id, asked) = (inode.state.lock().id, Instant::now());
         let found = self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno)?;
         let mut state = inode.state.lock();
-        state.rights = found.rights;
+        state.handle_rules(&found);
         Ok(state.handle_found(found.entry.as_ref(), asked))
     }
 }

@@ -5,8 +5,9 @@ use crate::error::{errno, stale_errno};
 use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
 use dfs_client::{ClientError, FileTarget, Tree};
+use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{ExchangeNames, FileAttributes, ListEntry, MoveName, MovedName};
+use dfs_core::wire::metadata::{BucketRefusal, ExchangeNames, FileAttributes, ListEntry, MoveName, MovedName};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -24,7 +25,9 @@ impl Volume {
         let made = tree.make_new_directory(name.path()?, attributes).await.map_err(errno)?;
         let inode = self.live.get_or_create(&ListEntry::Directory(made), Instant::now());
         let rights = parent.state.lock().rights;
+        let is_sealed = parent.state.lock().is_sealed;
         inode.state.lock().rights = rights;
+        inode.state.lock().is_sealed = is_sealed;
         self.record_name(name, Some(&inode), None);
         Ok(inode)
     }
@@ -79,13 +82,16 @@ impl Volume {
         let inode = self.live.named(&name).ok_or(Errno::STALE)?;
         let _lock = self.lock_decided(&inode).await?;
         let id = inode.state.lock().id;
-        if inode.state.lock().is_new() {
+        if inode.state.lock().is_unpublished() {
+            self.remove_draft(&inode, name, tree).await?;
+        } else if inode.state.lock().is_new() {
             inode.state.lock().handle_unlinked(Instant::now());
             self.live.names.lock().remove(&name);
             parent.state.lock().handle_local_entry(self.now(), Instant::now());
         } else if !is_directory {
             let deleted = ListEntry::File(tree.delete(name.path()?, Some(id)).await.map_err(stale_errno)?);
             let time = inode.state.lock().handle_changed(&deleted, Instant::now());
+            inode.state.lock().draft.iter_mut().for_each(|draft| draft.path = None);
             self.record_name(name, None, Some(time));
         } else if self.live.new_files(inode.id).is_empty() {
             tree.remove_directory(name.path()?, false, Some(id)).await.map_err(stale_errno)?;
@@ -107,6 +113,10 @@ impl Volume {
     ) -> Result<(), Errno> {
         let (old, new) = (EntryName::new(from.0.id, from.1), EntryName::new(to.0.id, to.1));
         let inode = self.live.named(&old).ok_or(Errno::STALE)?;
+        // After this error, `mv` copies the file and deletes it.
+        if inode.state.lock().draft.is_some() {
+            return Err(Errno::XDEV);
+        }
         drop(self.store_whole(&inode).await?);
         let replaced = self.live.named(&new).filter(|replaced| replaced.id != inode.id);
         // A new file must not be committed to the name while it loses it.
@@ -117,7 +127,10 @@ impl Volume {
         };
         let expected = Some(inode.state.lock().id);
         let request = MoveName { from: old.path()?, to: new.path()?, replaces, expected };
-        let moved = tree.rename(request).await.map_err(stale_errno)?;
+        let moved = tree.rename(request).await.map_err(|error| match error {
+            ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed)) => Errno::XDEV,
+            error => stale_errno(error),
+        })?;
         let now = Instant::now();
         if let Some(replaced) = &replaced {
             replaced.state.lock().handle_unlinked(now);
@@ -149,8 +162,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Stores the pending changes, and fails if any were lost during the wait.
+    /// Stores the pending changes, and fails if any were lost during the wait. A draft can get no other name.
     async fn store_whole(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
+        if inode.state.lock().draft.is_some() {
+            return Err(Errno::PERM);
+        }
         let losses = inode.state.lock().losses.count;
         let lock = self.store_early(inode, inode.lock().await).await?;
         inode.state.lock().check_losses(losses).map(|()| lock)

@@ -27,7 +27,15 @@ pub struct UploadStream {
 
 impl Volume {
     /// Stores the pending changes, so that all clients see them. After an error, they are kept for a retry or dropped.
-    pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, lock: WriteLock) -> Result<WriteLock, Errno> {
+    pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
+        if inode.state.lock().draft.is_some() {
+            // An unfinished commit must be repeated as it was.
+            if inode.state.lock().is_frozen() {
+                lock = self.store_early(inode, lock).await?;
+            }
+            let mut state = inode.state.lock();
+            state.pending.publishes = state.is_unpublished();
+        }
         // Nobody can open a nameless file again. But the space of an unfinished upload would be freed only after days.
         if inode.state.lock().is_nameless() && lock.is_none() && !inode.state.lock().is_frozen() {
             return Ok(lock);
@@ -35,14 +43,14 @@ impl Volume {
         self.store_early(inode, lock).await
     }
 
-    /// Like [`Volume::store`], also for a nameless file: to free memory, to read what was streamed, or to link it. Works in a task of its
-    /// own, which continues if the caller is interrupted.
+    /// Like [`Volume::store`], also for a nameless file: to free memory, to read what was streamed, or to link it. A draft is
+    /// only staged. Works in a task of its own, which continues if the caller is interrupted.
     pub(super) async fn store_early(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         mut lock: WriteLock,
     ) -> Result<WriteLock, Errno> {
-        if !inode.state.lock().has_changes() {
+        if !inode.state.lock().needs_commit() {
             return Ok(lock);
         }
         let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
@@ -68,9 +76,9 @@ impl Volume {
         let lock = inode.lock().await;
         let is_undecided = {
             let state = inode.state.lock();
-            state.is_frozen() && state.is_new()
+            state.is_frozen() && state.is_local()
         };
-        if is_undecided { self.store(inode, lock).await } else { Ok(lock) }
+        if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }
 
     async fn upload_and_commit(

@@ -130,7 +130,7 @@ impl Volume {
         if self.is_stopping() {
             Err(Errno::ROFS)
         } else if inode.state.lock().conflicts_with(is_append) {
-            self.store(inode, lock).await
+            self.store_early(inode, lock).await
         } else if has_too_many || has_too_much || fills_commit || lock.is_some() && !is_in_order {
             self.store_early(inode, lock).await.inspect(|_| self.count_dirty_ranges())
         } else {

@@ -54,7 +54,9 @@ impl Volume {
     async fn store_if_due(self: Arc<Self>, inode: Arc<Inode>) {
         let lock = inode.lock().await;
         if inode.state.lock().poll_due(Instant::now()) {
-            drop(self.store(&inode, lock).await);
+            // The retry of an open draft publishes it only if the failed store would have.
+            let is_open_draft = inode.state.lock().is_open_draft();
+            drop(if is_open_draft { self.store_early(&inode, lock).await } else { self.store(&inode, lock).await });
         }
         inode.state.lock().is_store_queued = false;
     }
@@ -84,7 +86,7 @@ impl Volume {
             let stays_closed = failed.kept.contains_key(&inode.id) && failed.kept.len() <= KEPT_FILES_MAX;
             let mut state = inode.state.lock();
             // The change of a failed call without a handle, such as truncate(2), must not take effect later.
-            let is_needed = state.handles > 0 || stays_closed && state.links > 0;
+            let is_needed = state.handles > 0 || stays_closed && (state.links > 0 || state.is_unpublished());
             let has_failed_before = state.store_error().is_some();
             let random = self.world.entropy.number();
             (is_needed && state.handle_failed(cause, progress, Instant::now(), random), has_failed_before)

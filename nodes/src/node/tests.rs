@@ -40,6 +40,7 @@ mod client;
 mod commits;
 mod extents;
 mod forwarded;
+mod objects;
 mod restarts;
 mod revocation;
 
@@ -355,8 +356,8 @@ async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
 /// Returns the names of all metrics in a text. Names of histograms are without their suffixes.
 fn metric_names(text: &str) -> std::collections::BTreeSet<String> {
     let words = text.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
-    // `dfs_actors` is a log target.
-    let ours = words.filter(|word| word.starts_with("dfs_") && *word != "dfs_actors" || word.starts_with("process_"));
+    let is_log_target = |word| ["dfs_actors", "dfs_gateway"].contains(&word);
+    let ours = words.filter(|word| word.starts_with("dfs_") && !is_log_target(*word) || word.starts_with("process_"));
     let endings = ["_bucket", "_sum", "_count"];
     ours.map(|word| endings.iter().find_map(|ending| word.strip_suffix(ending)).unwrap_or(word).to_owned()).collect()
 }

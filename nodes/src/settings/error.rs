@@ -79,7 +79,7 @@ pub enum SettingsError {
         key: &'static str,
     },
     /// Node settings were requested for a client.
-    #[error("a node is a metadata or a storage node, not a client")]
+    #[error("a node is a metadata node, a storage node or a gateway, not a client")]
     NotANode,
     /// The setting `listen` is a wildcard address such as `0.0.0.0`, and `advertise` is not set.
     #[error("listen = {listen} is a wildcard address; set \"advertise\" to the address that others use for this node")]
@@ -98,6 +98,15 @@ pub enum SettingsError {
     SeedIsSelf {
         /// The address of this storage node.
         seed: SocketAddr,
+    },
+    /// A gateway would serve HTTP to other machines, and nothing says that this is wanted.
+    #[error(
+        "listen = {listen} is not a loopback address; set \"tls_certificate\" and \"tls_key\", \
+         or allow_http = true to serve without encryption"
+    )]
+    HttpNotAllowed {
+        /// The value of the setting `listen`.
+        listen: SocketAddr,
     },
     /// The certificate belongs to another node.
     #[error(

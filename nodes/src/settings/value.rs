@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// The value of a setting, as read from a file, an environment variable or a flag.
 pub enum Value {
-    /// A string or an integer. Environment variables and flags are always strings.
+    /// A string, an integer or a boolean. Environment variables and flags are always strings.
     Text(String),
     /// A list of strings from a settings file.
     List(Vec<String>),
@@ -19,6 +19,7 @@ impl Value {
         match value {
             toml::Value::String(text) => Value::Text(text),
             toml::Value::Integer(number) => Value::Text(number.to_string()),
+            toml::Value::Boolean(flag) => Value::Text(flag.to_string()),
             toml::Value::Array(items) => {
                 let texts = items.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<Vec<_>>>();
                 texts.map_or_else(|| Value::Other(toml::Value::Array(items).to_string()), Value::List)
@@ -45,15 +46,18 @@ impl Value {
         self.text()?.trim().parse().ok()
     }
 
+    /// Parses each item of a list or of a comma-separated string. Returns `None` if one is invalid.
+    pub fn items<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+        match self {
+            Value::List(items) => items.iter().map(|item| parse(item.trim())).collect(),
+            _ => self.text()?.split(',').map(|item| parse(item.trim())).collect(),
+        }
+    }
+
     /// Parses addresses from a list or from a comma-separated string. Returns `None` if there is no address, or if one
     /// is invalid, a wildcard address or has port 0.
     pub fn addresses(&self) -> Option<Vec<HostAddress>> {
         let is_usable = |address: &HostAddress| !matches!(address, HostAddress::Ip(ip) if !super::is_reachable(ip));
-        let parse = |item: &str| item.trim().parse().ok().filter(is_usable);
-        let addresses: Option<Vec<HostAddress>> = match self {
-            Value::List(items) => items.iter().map(|item| parse(item)).collect(),
-            _ => self.text()?.split(',').map(parse).collect(),
-        };
-        addresses.filter(|addresses| !addresses.is_empty())
+        self.items(|item| item.parse().ok().filter(is_usable)).filter(|addresses| !addresses.is_empty())
     }
 }

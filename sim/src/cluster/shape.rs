@@ -12,6 +12,8 @@ pub struct ClusterShape {
     pub users: u64,
     /// The names of further users, who are no administrators. They come after all others.
     pub tenants: &'static [&'static str],
+    /// Number of S3 gateways.
+    pub gateways: u64,
     /// Minimum number of log entries between two snapshots of a metadata node.
     pub snapshot_entries: u64,
 }
@@ -19,6 +21,6 @@ pub struct ClusterShape {
 impl ClusterShape {
     /// Returns a cluster of this size with default settings.
     pub fn of(metadata: u64, storage: u64, users: u64) -> ClusterShape {
-        ClusterShape { metadata, storage, users, tenants: &[], snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT }
+        ClusterShape { metadata, storage, users, tenants: &[], gateways: 0, snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT }
     }
 }

@@ -3,6 +3,7 @@
 //! This module only joins rows that belong together. Invariants compare the tables with each other, and derive what they need
 //! themselves.
 
+use super::object_tables::ObjectTables;
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use dfs_core::meta::inspect::{
     BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget, ExtentRecord, FileClaims,
@@ -93,6 +94,7 @@ pub struct StateTables {
     pub charges: BTreeMap<InodeId, Charges>,
     /// The bytes that the uploads of each user have placed and not reported.
     pub unreported: BTreeMap<String, u64>,
+    pub objects: ObjectTables,
     /// The bounds of each queue, by the number of its table.
     pub queues: BTreeMap<u32, QueueBounds>,
 }
@@ -108,6 +110,8 @@ pub struct StoredVersion<'t> {
     pub is_old: bool,
     /// True if it is the current version of a file with a name.
     pub has_name: bool,
+    /// True if it is an older version of an object, or a part of a multipart upload.
+    pub is_kept: bool,
     /// True if the version has expired, and has lost some of its rows.
     pub is_partial: bool,
 }
@@ -162,7 +166,8 @@ impl StateTables {
             let InodeBody::File(record, redundancy) = &file.body else { return None };
             let (id, redundancy, has_name) = (record.id(*inode), *redundancy, file.first_link().is_some());
             let is_partial = matches!(file.place, InodePlace::Trash(key) if key.retention == Retention::Expired);
-            Some(StoredVersion { id, record, redundancy, is_old: false, has_name, is_partial })
+            let is_kept = matches!(file.place, InodePlace::Kept(_));
+            Some(StoredVersion { id, record, redundancy, is_old: false, has_name, is_kept, is_partial })
         });
         current.chain(self.old_versions.iter().map(|(id, old)| StoredVersion {
             id: *id,
@@ -170,6 +175,7 @@ impl StateTables {
             redundancy: old.redundancy,
             is_old: true,
             has_name: false,
+            is_kept: false,
             is_partial: old.trash.retention == Retention::Expired,
         }))
     }
@@ -288,13 +294,14 @@ impl StateTables {
                 set_row(&mut self.unreported, user, bytes, exists)
             }
             Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
-            _ => {}
+            Some(other) => self.objects.set(other, exists),
+            None => {}
         }
         Ok(())
     }
 }
 
-fn set_row<K: Ord, V>(table: &mut BTreeMap<K, V>, key: K, value: V, exists: bool) {
+pub(super) fn set_row<K: Ord, V>(table: &mut BTreeMap<K, V>, key: K, value: V, exists: bool) {
     if exists {
         table.insert(key, value);
     } else {

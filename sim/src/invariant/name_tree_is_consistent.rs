@@ -1,5 +1,5 @@
-//! Each name leads to an inode that lists it. Each inode has a name or its item of the trash, or is held. Each file has all of its
-//! chunks.
+//! Each name leads to an inode that lists it. Each inode has a name or its item of the trash, or is held or kept. Each file has all
+//! of its chunks.
 //!
 //! A directory exists only while it has entries, which its record counts, or if it is kept (`core/src/meta/tree.rs`). Each
 //! directory also stores an upper bound for the length of the names below it, which decides whether the directory can be moved.
@@ -121,7 +121,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
         let target = if record.directory().is_some() { EntryTarget::Directory } else { EntryTarget::File }(*inode);
         let has_place = match &record.place {
             InodePlace::Root => target == EntryTarget::Directory(InodeId::ROOT),
-            InodePlace::Held(_) => record.directory().is_none(),
+            InodePlace::Held(_) | InodePlace::Kept(_) => record.directory().is_none(),
             InodePlace::Linked { .. } => *inode != InodeId::ROOT,
             InodePlace::Trash(key) => *inode != InodeId::ROOT && item(key) == Some(TrashItem::Entry(target)),
         };
@@ -146,7 +146,7 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
 
 impl Invariant for NameTreeIsConsistent {
     const NAME: &'static str = "name-tree-is-consistent";
-    const STATEMENT: &'static str = "Each name leads to an inode that lists it, and each inode has a name, is in the trash or is held. Each version is complete, and is a recorded user of exactly its blobs.";
+    const STATEMENT: &'static str = "Each name leads to an inode that lists it, and each inode has a name, is in the trash, or is held or kept. Each version is complete, and is a recorded user of exactly its blobs.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };

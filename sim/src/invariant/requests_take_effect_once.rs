@@ -6,13 +6,14 @@
 //! replies must not change, and every revision, deletion and further name of a file must have a reply of its own.
 //!
 //! The metadata drops old replies and those for which there is no room, and records up to which time replies were
-//! dropped. The check ignores requests before that time. It also ignores changes of directories.
+//! dropped. The check ignores requests before that time. It also ignores changes of directories, and deletions in buckets with
+//! versioning: these name their version, so a repetition has no effect, and the lifecycle makes them without a request.
 
 use super::{Evidence, Invariant};
 use crate::inspect::StateTables;
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::meta::Outcome;
-use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem};
+use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord};
 use dfs_core::name::NameBytes;
 use dfs_core::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, RemovalReason};
@@ -52,6 +53,8 @@ struct NewReplies {
     deletions: Vec<(ClusterTime, Option<InodeId>)>,
     /// The names that moves and links have given to files, without their directories.
     names: BTreeSet<(InodeId, NameBytes)>,
+    /// The times of the completions of multipart uploads.
+    completions: Vec<ClusterTime>,
 }
 
 impl NewReplies {
@@ -69,6 +72,8 @@ impl NewReplies {
             Outcome::DeleteFiles(deleted) => {
                 self.deletions.extend(deleted.iter().filter(|is| **is).map(|_| (at, None)))
             }
+            Outcome::DeleteObjects(results) => self.deletions.extend(results.iter().flatten().map(|_| (at, None))),
+            Outcome::CompleteMultipart(_) => self.completions.push(at),
             Outcome::MoveName(MovedName::File(file)) | Outcome::MakeLink(ListEntry::File(file)) => {
                 self.names.insert((file.inode, file.name.base().into()));
             }
@@ -117,7 +122,9 @@ impl RequestsTakeEffectOnce {
     /// Checks that each file that was deleted since the last check has a reply of its own, from the same time.
     fn check_deletions(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
         for (key, record) in tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash) {
-            let is_deleted = record.origin.as_ref().is_some_and(|origin| origin.reason == RemovalReason::Deleted);
+            let is_version = tables.objects.versioned().any(|bucket| record.marked.0.contains(&bucket.directory));
+            let is_deleted =
+                !is_version && record.origin.as_ref().is_some_and(|it| it.reason == RemovalReason::Deleted);
             let (TrashItem::Entry(EntryTarget::File(file)), true) = (record.item, is_deleted) else { continue };
             let find = |named| new.deletions.iter().position(|deletion| *deletion == (key.at, named));
             match find(Some(file)).or_else(|| find(None)) {
@@ -130,9 +137,16 @@ impl RequestsTakeEffectOnce {
     }
 
     /// Checks that each revision since the last check has a reply.
-    fn check_commits(&self, tables: &StateTables) -> Result<(), String> {
+    fn check_commits(&self, tables: &StateTables, new: &mut NewReplies) -> Result<(), String> {
         let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
         for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
+            // The reply to a completion does not name the revision.
+            if version.record.object.as_ref().is_some_and(|object| object.upload.is_some())
+                && let Some(reply) = new.completions.iter().position(|at| *at == version.record.stored_at)
+            {
+                new.completions.swap_remove(reply);
+                continue;
+            }
             let commits = tables.changes_of(version.id).map(|change| change.before);
             for commit in commits.chain([version.record.created, version.record.commit]).filter(is_new) {
                 let revision = Revision { inode: version.id.inode, commit };
@@ -148,7 +162,9 @@ impl RequestsTakeEffectOnce {
     /// have been dropped.
     fn check_names(&mut self, tables: &StateTables, replies: Option<&NewReplies>) -> Result<(), String> {
         self.names.retain(|file, _| tables.inodes.contains_key(file));
-        for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some()) {
+        // An older version gets its name back when the newer ones are deleted.
+        let is_plain = |version: &VersionRecord| version.object.as_ref().is_none_or(|object| !object.has_id);
+        for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some_and(is_plain)) {
             let (now, before) = (|| names_of(tables, *file, record), self.names.get(file));
             if before.is_some_and(|before| now().eq(before.iter().map(|(directory, name)| (*directory, name)))) {
                 continue;
@@ -204,7 +220,7 @@ impl Invariant for RequestsTakeEffectOnce {
         let has_all_replies = self.counters.time >= tables.counters.forgotten_before;
         self.check_deletions(tables, &mut new)?;
         if has_all_replies {
-            self.check_commits(tables)?;
+            self.check_commits(tables, &mut new)?;
         }
         self.check_names(tables, has_all_replies.then_some(&new))?;
         self.check_uploads(tables)?;
@@ -258,7 +274,12 @@ mod tests {
         assert!(fails_with(&[committed(FILE, 3)], |_| ()));
         let file = info(FILE, "a", 3);
         assert!(!fails_with(
-            &[Outcome::CheckedCommit(Committed { previous: Some(file.revision()), file, crowded: Vec::new() })],
+            &[Outcome::CheckedCommit(Committed {
+                previous: Some(file.revision()),
+                file,
+                crowded: Vec::new(),
+                object: None
+            })],
             |_| ()
         ));
     }

@@ -8,7 +8,7 @@ use crate::inspect::StateTables;
 use dfs_core::id::InodeId;
 use dfs_core::limit::{CHUNKS_PER_GROUP, DEPTH_MAX};
 use dfs_core::meta::inspect::{
-    Amount, BlobState, Charges, InodePlace, InodeRecord, MarkedDirectories, Retention, TrashItem, TreeUsage,
+    Amount, BlobState, Charges, InodePlace, InodeRecord, KeptItem, MarkedDirectories, Retention, TrashItem, TreeUsage,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -30,6 +30,7 @@ impl Recount {
         let mut recount = Recount::default();
         recount.add_inodes(tables);
         recount.add_trash(tables);
+        recount.add_rows(tables);
         recount.add_uploads(tables);
         recount
     }
@@ -49,7 +50,7 @@ impl Recount {
 
     fn add_inodes(&mut self, tables: &StateTables) {
         for (id, record) in &tables.inodes {
-            if let InodePlace::Held(marked) = &record.place {
+            if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
                 self.charge(marked, record.stored_bytes(), |charges| &mut charges.held);
             }
             let (Some(first), mut own) = (record.first_link(), TreeUsage::default()) else { continue };
@@ -64,6 +65,17 @@ impl Recount {
         }
         for (_, directory, _) in &tables.links {
             self.add_below(tables, *directory, TreeUsage { files: 1, linked: 1, ..TreeUsage::default() });
+        }
+    }
+
+    /// Each delete marker and each multipart upload counts as a held file without bytes.
+    fn add_rows(&mut self, tables: &StateTables) {
+        let markers = tables.objects.kept.values().filter_map(|row| match &row.item {
+            KeptItem::Marker { marked, .. } => Some(marked),
+            KeptItem::File(_) => None,
+        });
+        for marked in markers.chain(tables.objects.multiparts.values().map(|upload| &upload.marked)) {
+            self.charge(marked, 0, |charges| &mut charges.held);
         }
     }
 

@@ -3,8 +3,10 @@
 //! The table says what each row requires, and so what each user must get. A row that concerns files fails the test until
 //! [`cases`] has a request for it.
 
+mod gateway;
+
 use crate::cluster::{Cluster, TIMEOUT};
-use crate::peer::{TestPeer, destination};
+use crate::peer::{TestPeer, deadline, destination};
 use crate::permissions::all_calls;
 use dfs_core::id::{
     ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, OperationId, RequestId, Role, SessionId, UploadNonce,
@@ -19,7 +21,7 @@ use dfs_core::wire::metadata::*;
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, RequestRow, Requirement, Service};
 use dfs_transport::exchange::CallError;
-use dfs_transport::peers::Destination;
+use dfs_transport::peers::{ConnectionClass, Destination};
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -34,6 +36,8 @@ const SECRET: &str = "secret";
 enum By {
     Name,
     Id,
+    /// By the id of the bucket, and a key.
+    Bucket,
     /// By the nonce of the writer's upload.
     Upload,
     /// It concerns only the caller.
@@ -42,7 +46,9 @@ enum By {
 
 /// The reply as text, or the error.
 type Answer = Result<String, CallError>;
-type Send = Box<dyn for<'a> Fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Answer> + 'a>>>;
+/// Sends a request, for a signer if one is given.
+type Send =
+    Box<dyn for<'a> Fn(&'a TestPeer, &'a Destination, Option<Signer>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>>;
 
 struct Case {
     number: (Service, u8),
@@ -51,14 +57,23 @@ struct Case {
 }
 
 fn case<R: Request<Reply: Debug> + Clone>(by: By, request: R) -> Case {
-    let send: Send = Box::new(move |peer, to| {
+    let send: Send = Box::new(move |peer, to, signer| {
         let request = request.clone();
-        Box::pin(async move { peer.call(to, &request).await.map(|reply| format!("{reply:?}")) })
+        Box::pin(async move {
+            let reply: R::Reply = match signer {
+                Some(signer) => {
+                    let signed = ServeSigned { signer, request: ForwardRequest::new(&request) };
+                    peer.peers.open(to, ConnectionClass::Control, &signed, deadline()).await?.receive_message().await?
+                }
+                None => peer.call(to, &request).await?,
+            };
+            Ok(format!("{reply:?}").replace("secret: AccessSecret", ""))
+        })
     });
     Case { number: (R::SERVICE, R::METHOD), by, send }
 }
 
-/// What the requests refer to. The reader has `list` and `read` on the directory `secret`, and the writer `write` too.
+/// What the requests refer to. The reader has `list` and `read` on the bucket `secret`, and the writer `write` too.
 struct Fixture {
     directory: InodeId,
     file: FileInfo,
@@ -69,6 +84,8 @@ struct Fixture {
     placement: GroupPlacement,
     /// Where the file is, with the admin's tokens.
     located: GroupPage,
+    /// Two multipart uploads of the admin.
+    multiparts: Vec<Multipart>,
     now: ClusterTime,
     requests: Cell<u128>,
 }
@@ -90,7 +107,67 @@ fn create_blob(nonce: UploadNonce, target: UploadTarget) -> CreateBlob {
     }
 }
 
+fn create_bucket(name: &str) -> CreateBucket {
+    CreateBucket { name: name.parse().unwrap(), owner: None, adopts: false, has_locking: false, acl: BucketAcl::new() }
+}
+
 impl Fixture {
+    async fn new(cluster: &Cluster, admin: &TestPeer, writer: &TestPeer) -> Fixture {
+        let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
+        cluster.put_replicated("secret/secret-file", b"bytes");
+        cluster.put("secret/secret-deleted", b"bytes");
+        for (user, rights) in [("reader", "list,read"), ("writer", "list,read,write"), ("removed", "all")] {
+            run(&format!("grant secret --user {user} --allow {rights}"));
+        }
+        run("quota secret --files 1000");
+        let metadata = destination(cluster, "metadata-1");
+        let find = async |text| admin.call(&metadata, &OpenEntry { target: name(text).into() }).await.unwrap();
+        let OpenedEntry { entry: Some(ListEntry::File(file)), locations: located, .. } =
+            find("secret/secret-file").await
+        else {
+            panic!("the file exists");
+        };
+        let now = admin.call(&metadata, &ShowTime {}).await.unwrap();
+        let create = create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
+        let foreign = create_blob(UploadNonce(2), UploadTarget::Create(name("secret/secret-foreign").into()));
+        let mut it = Fixture {
+            directory: find(SECRET).await.entry.unwrap().inode(),
+            file,
+            deleted: find("secret/secret-deleted").await.entry.unwrap().inode(),
+            upload: writer.call(&metadata, &create).await.unwrap(),
+            placement: admin.call(&metadata, &foreign).await.unwrap().first_group.unwrap(),
+            located,
+            now,
+            multiparts: Vec::new(),
+            requests: Cell::new(0),
+        };
+        // Sequence 9: a token does not outlast a withdrawn grant for long. The time of the state is up to five minutes behind.
+        assert!(it.located.tokens[0].expires <= now.plus(Duration::from_millis(READ_TOKEN_MS * 3 / 2)));
+        let delete = DeleteFile { path: name("secret/secret-deleted").into(), expected: None };
+        admin.call(&metadata, &it.once(delete)).await.unwrap();
+
+        for user in ["owner", "reader", "stranger", "writer", "root"] {
+            admin.call(&metadata, &it.once(AddUser { name: user.to_owned(), home: None })).await.unwrap();
+            admin.call(&metadata, &it.once(SetBucketLimit { user: user.to_owned(), buckets: 1 })).await.unwrap();
+        }
+        let adopt = CreateBucket { owner: Some("owner".to_owned()), adopts: true, ..create_bucket(SECRET) };
+        admin.call(&metadata, &it.once(adopt)).await.unwrap();
+        for _ in 0..2 {
+            let create = it.create_multipart();
+            let (key, id) = (create.request.key.clone(), admin.call(&metadata, &create).await.unwrap());
+            it.multiparts.push(Multipart { key, id });
+        }
+        it
+    }
+
+    fn key(&self, key: &str) -> ObjectKey {
+        ObjectKey::new(self.directory, key).unwrap()
+    }
+
+    fn create_multipart(&self) -> Once<CreateMultipart> {
+        self.once(CreateMultipart { key: self.key("joined"), properties: ObjectProperties::default(), checksum: None })
+    }
+
     fn number(&self) -> u128 {
         self.requests.set(self.requests.get() + 1);
         1000 + self.requests.get()
@@ -214,13 +291,59 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Nothing, ListClaims { session: SessionId(session.0.min(1)), after: None }),
         case(By::Nothing, EndSession { session: SessionId(u64::MAX) }),
     ]);
+    cases.extend(object_cases(it, user));
     cases
+}
+
+/// Returns the requests of one user about access keys, buckets and objects.
+fn object_cases(it: &Fixture, user: &str) -> Vec<Case> {
+    let (bucket, id, key) = (it.directory, AccessKeyId::from_random(it.number()), it.key("object"));
+    let (prefix, delimiter, after) = Default::default();
+    let keys = KeySelection { bucket, prefix, delimiter, after, limit: 9 };
+    let (condition, parts) = (ObjectCondition::default, PartRange { after: 0, limit: 9 });
+    let digests = Digests { etag: Etag::EMPTY, checksum: None };
+    let object = NewObject { key: key.clone(), condition: condition(), digests: None, properties: Default::default() };
+    let upload = || it.multiparts[0].clone();
+    let part = NewPart { upload: upload(), number: 1, digests: Some(digests.clone()) };
+    let joined = vec![(1, Etag::EMPTY.digest)];
+    let objects = vec![DeleteObject { key: key.clone(), version: None, condition: condition() }];
+    let by = By::Bucket;
+    vec![
+        case(By::Nothing, it.once(CreateAccessKey { id: id.clone(), user: None, imported: None })),
+        case(By::Nothing, ListAccessKeys { user: None, after: None }),
+        case(By::Nothing, it.once(RevokeAccessKey { id })),
+        case(By::Nothing, it.once(create_bucket(&format!("of-{user}")))),
+        case(By::Nothing, ListBuckets { after: None }),
+        case(By::Name, FindBucket { name: SECRET.parse().unwrap() }),
+        case(by, ShowBucket { bucket }),
+        case(by, it.once(ChangeBucket { bucket, change: BucketChange::Acl(BucketAcl::new()) })),
+        case(by, it.once(RemoveBucket { bucket, keeps_files: true })),
+        case(by, OpenObject { key: it.key("secret-file"), version: None, parts, locates: true }),
+        case(by, create_blob(UploadNonce(it.number()), UploadTarget::Replace(key.path()))),
+        case(by, ListObjects { keys: keys.clone() }),
+        case(by, ListVersions { keys: keys.clone(), after: None }),
+        case(by, ListMultiparts { keys, after: None }),
+        case(by, it.once(PutDirectory { key: it.key("kept/"), condition: condition(), extended: Default::default() })),
+        case(by, it.once(Commit::whole(CommitTarget::Object(Box::new(object)), Expect::Any, 0))),
+        case(by, it.once(ChangeObject { key, version: None, change: ObjectChange::Tags(Default::default()) })),
+        case(by, it.once(DeleteObjects { objects, bypasses_governance: false })),
+        case(by, it.create_multipart()),
+        case(by, it.once(Commit::whole(CommitTarget::Part(Box::new(part)), Expect::Any, 0))),
+        case(by, ListParts { upload: upload(), parts }),
+        case(by, it.once(CompleteMultipart { upload: upload(), parts: joined, condition: condition(), digests })),
+        case(by, it.once(AbortMultipart { upload: it.multiparts[1].clone() })),
+    ]
+}
+
+/// Returns true if the only object of a deletion was denied.
+fn is_one_denied(answer: &Answer) -> bool {
+    answer.as_deref() == Ok("[Err(Denied)]")
 }
 
 /// Returns true if a user has got what it must.
 fn is_right(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     let refusal = if let Err(CallError::Refused(refusal)) = answer { Some(refusal) } else { None };
-    let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. }));
+    let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);
     match (user, row.requirement, by) {
         ("removed", ..) => answer.is_err() && refusal.is_none_or(|refusal| *refusal == Refusal::Revoked),
         _ if !row.roles.contains(&Role::Client) => refusal == Some(&Refusal::NotPermitted),
@@ -234,6 +357,9 @@ fn is_right(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
             refusal == Some(&Refusal::UploadGone) || user == "reader" && is_denied
         }
         ("stranger", _, By::Name) => is_denied,
+        ("stranger", _, By::Bucket) => {
+            is_denied || matches!(refusal, Some(Refusal::DirectoryGone | Refusal::Bucket(BucketRefusal::NoSuchBucket)))
+        }
         ("stranger", ..) => {
             matches!(refusal, Some(Refusal::NotFound | Refusal::DirectoryGone))
                 || answer.as_ref().is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: none"))
@@ -247,40 +373,11 @@ fn is_right(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
 #[tokio::test]
 async fn every_request_is_judged_by_the_rights_of_its_sender() {
     let cluster = Cluster::start(1, 2);
-    let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
-    cluster.put_replicated("secret/secret-file", b"bytes");
-    cluster.put("secret/secret-deleted", b"bytes");
-    for (user, rights) in [("reader", "list,read"), ("writer", "list,read,write"), ("removed", "all")] {
-        run(&format!("grant secret --user {user} --allow {rights}"));
-    }
-    run("quota secret --files 1000");
     let users =
         ["reader", "stranger", "removed", "writer"].map(|user| (user, TestPeer::new(&cluster, Role::Client, user)));
     let (admin, metadata) = (TestPeer::new(&cluster, Role::Admin, "root"), destination(&cluster, "metadata-1"));
     let storage_nodes = ["storage-1", "storage-2"].map(|node| destination(&cluster, node));
-
-    let find = async |text| admin.call(&metadata, &OpenEntry { target: name(text).into() }).await.unwrap();
-    let OpenedEntry { entry: Some(ListEntry::File(file)), locations: located, .. } = find("secret/secret-file").await
-    else {
-        panic!("the file exists");
-    };
-    let now = admin.call(&metadata, &ShowTime {}).await.unwrap();
-    let create = create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
-    let foreign = create_blob(UploadNonce(2), UploadTarget::Create(name("secret/secret-foreign").into()));
-    let it = Fixture {
-        directory: find(SECRET).await.entry.unwrap().inode(),
-        file,
-        deleted: find("secret/secret-deleted").await.entry.unwrap().inode(),
-        upload: users[3].1.call(&metadata, &create).await.unwrap(),
-        placement: admin.call(&metadata, &foreign).await.unwrap().first_group.unwrap(),
-        located,
-        now,
-        requests: Cell::new(0),
-    };
-    // Sequence 9: a token does not outlast a withdrawn grant for long. The time of the state is up to five minutes behind.
-    assert!(it.located.tokens[0].expires <= now.plus(Duration::from_millis(READ_TOKEN_MS * 3 / 2)));
-    let delete = DeleteFile { path: name("secret/secret-deleted").into(), expected: None };
-    admin.call(&metadata, &it.once(delete)).await.unwrap();
+    let it = Fixture::new(&cluster, &admin, &users[3].1).await;
 
     let mut wrong = Vec::new();
     for (user, peer) in &users {
@@ -311,7 +408,11 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
         };
         for Case { number, by, send } in &cases {
             let (_, row) = rows().find(|(service, row)| (*service, row.method) == *number).unwrap();
-            judge(row, *by, send(peer, if number.0 == Service::Chunks { &storage_nodes[0] } else { &metadata }).await);
+            judge(
+                row,
+                *by,
+                send(peer, if number.0 == Service::Chunks { &storage_nodes[0] } else { &metadata }, None).await,
+            );
         }
         for (service, row) in
             rows().filter(|(service, row)| cases.iter().all(|case| case.number != (*service, row.method)))

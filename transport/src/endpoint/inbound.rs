@@ -5,6 +5,7 @@ use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
 use bytes::Bytes;
 use dfs_core::id::{ClusterIdentity, Incarnation, KeyId};
+use dfs_core::model::Signer;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::{self, Request, Service};
 use std::net::SocketAddr;
@@ -25,6 +26,10 @@ pub struct InboundRequest {
     pub peer: PeerIdentity,
     /// The key in that certificate.
     pub key: KeyId,
+    /// For whom a gateway has sent the request. The [`Dispatch`] sets it when it unwraps the request.
+    pub signer: Option<Signer>,
+    /// The user of the signer's access key, once the server has looked it up.
+    pub key_user: Option<String>,
     /// The UDP address of the sender.
     pub address: SocketAddr,
     /// The cluster that the sender belongs to. Absent if the sender did not know it when it connected.

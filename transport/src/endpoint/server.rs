@@ -192,6 +192,8 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
             return session.dispatch.dispatch(InboundRequest {
                 peer: session.peer.clone(),
                 key: session.key,
+                signer: None,
+                key_user: None,
                 address: session.address,
                 cluster: session.hello.cluster,
                 incarnation: session.hello.incarnation,

@@ -31,7 +31,7 @@ fn ambiguous_names_are_refused() {
         ("dfs://00000000000000ab/storage/1/2", InvalidName::Form),
         ("dfs://00000000000000AB/storage/1", InvalidName::Domain),
         ("dfs://ab/storage/1", InvalidName::Domain),
-        ("dfs://00000000000000ab/gateway/1", InvalidName::Role),
+        ("dfs://00000000000000ab/proxy/1", InvalidName::Role),
     ];
     for (uri, reason) in refused {
         assert_eq!(PeerIdentity::from_uri(uri), Err(reason), "{uri}");

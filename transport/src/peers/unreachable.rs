@@ -54,6 +54,7 @@ impl fmt::Display for PeerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.role, self.node) {
             (Role::Client | Role::Admin, _) => f.write_str("a client"),
+            (Role::Gateway, _) => f.write_str("a gateway"),
             (role, Some(node)) => write!(f, "{role} node {node}"),
             (role, None) => write!(f, "a {role} node"),
         }

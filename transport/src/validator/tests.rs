@@ -38,6 +38,7 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
         (Role::Admin, "7"),
         (Role::Client, "alice"),
         (Role::Storage, "7"),
+        (Role::Gateway, "7"),
     ];
     let peers = peers.map(|(role, name)| fixture.endpoint(role, name));
     let mut connections = Vec::new();
@@ -53,6 +54,8 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
     for (peer, connection) in peers.iter().zip(&connections).skip(3) {
         assert_eq!((call(peer, &to).await, connection.close_reason()), (Ok(()), None));
     }
+    server.validator().revoke(&[Revoked::Key(peers[5].key_id())]);
+    assert_eq!(end(&connections[5]).await, UnreachableReason::OwnCertificate(CertificateFault::Revoked));
     peers[4].validator().revoke(&[Revoked::Key(server.key_id())]);
     let reason = UnreachableReason::PeerCertificate(CertificateFault::Revoked);
     assert_eq!(call(&peers[4], &to).await, Err(CallError::Unreachable(reason)), "nothing is sent to a revoked server");

@@ -114,8 +114,9 @@ impl NamespaceArguments {
     {
         let (raft, events, client) = (self.raft.clone(), self.events.clone(), client.clone());
         let task = self.scope.spawn(async move {
+            let by = raft.key_user(&client).await.unwrap_or_else(|| client.to_string());
             let outcome = raft.write_for(&client, command).await?;
-            decisions(client.to_string(), &outcome).into_iter().for_each(|decision| events.add(decision));
+            decisions(by, &outcome).into_iter().for_each(|decision| events.add(decision));
             Ok(outcome)
         });
         task.await.unwrap_or(Err(Refusal::Stopping))

@@ -39,8 +39,8 @@ impl NamespaceArguments {
         committed
     }
 
-    /// Checks that the metadata has room for a new inode. A retry of an executed request needs none.
-    async fn check_space_for(&self, key: RequestKey) -> Result<(), Refusal> {
+    /// Checks that the metadata has room for new records. A retry of an executed request needs none.
+    pub(super) async fn check_space_for(&self, key: RequestKey) -> Result<(), Refusal> {
         let Err(refusal) = self.raft.check_space().await else { return Ok(()) };
         let was_executed = self.raft.look_up(move |view| meta::was_executed(view, key)).await?;
         if was_executed { Ok(()) } else { Err(refusal) }

@@ -31,8 +31,8 @@ impl NamespaceArguments {
             return Err(Refusal::NotLeader { leader });
         };
         let to = Destination { address, role: Role::Metadata, node: Some(node) };
-        let (client, is_admin) = (inbound.peer.name.clone(), inbound.peer.role == Role::Admin);
-        let forwarded = ServeForwarded { client, is_admin, key: inbound.key, request };
+        let (client, role) = (inbound.peer.name.clone(), inbound.peer.role);
+        let forwarded = ServeForwarded { client, role, key: inbound.key, request };
         let silence = Duration::from_millis(METADATA_ATTEMPT_MS);
         // The Raft protocol uses the other connection, so clients cannot delay it.
         let class = ConnectionClass::Bulk;

@@ -17,12 +17,12 @@ impl NamespaceArguments {
 
     /// Looks up a file or directory, and also locates the chunks of a file if they are a single group.
     pub(super) async fn open(&self, request: OpenEntry, client: &Caller) -> Result<OpenedEntry, Refusal> {
-        let (FoundEntry { entry, rights }, groups) =
+        let (FoundEntry { entry, rights, is_sealed }, groups) =
             self.look_up(client, move |access| access.open_entry(&request.target)).await?;
-        Ok(OpenedEntry { entry, rights, locations: self.with_tokens(groups, client)? })
+        Ok(OpenedEntry { entry, rights, is_sealed, locations: self.with_tokens(groups, client)? })
     }
 
-    fn with_tokens(&self, groups: Vec<GroupLocations>, client: &Caller) -> Result<GroupPage, Refusal> {
+    pub(super) fn with_tokens(&self, groups: Vec<GroupLocations>, client: &Caller) -> Result<GroupPage, Refusal> {
         // All groups of a page belong to the same blob.
         let Some(blob) = groups.first().map(|group| group.blob) else { return Ok(GroupPage::default()) };
         let holders: BTreeSet<NodeId> =

@@ -10,6 +10,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{PrepareBlob, PreparedBlob, SmallUpload};
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::lock;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -43,7 +44,15 @@ impl IdPool {
 
     /// Records that a commit of a client has stored a small blob.
     pub(super) fn handle_stored(&self, client: &Caller, blob: BlobNumber) {
-        self.prepared.lock().handle_stored(client.name(), blob);
+        self.prepared.lock().handle_stored(&preparer(client), blob);
+    }
+}
+
+/// Returns the name under which the prepared blobs of a caller are counted. Each signer has its own, which no user can have.
+fn preparer(client: &Caller) -> Cow<'_, str> {
+    match client {
+        Caller::Signed { signer, .. } => format!("signer {signer}").into(),
+        _ => client.name().into(),
     }
 }
 
@@ -62,7 +71,7 @@ impl NamespaceArguments {
         self.raft.check_space().await?;
         let nodes = self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
         let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
-        self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), client.name(), number)?;
+        self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), &preparer(client), number)?;
         let blob = BlobId { number, random: self.entropy.number() };
         let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(TIME));
         let allocation = meta::small_file_placement(blob, chunk_size, write_quorum, nodes);

@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Serves one [`CheckCopies`] request. Waits for `permit` first, and holds it until the copies are checked.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let allowed = inbound.decode::<CheckCopies>().and_then(|request| {
-        let permission = Permission::Read { client: &inbound.peer.name, blob: request.blob };
+        let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.blob };
         node.check_token(&permission, Some(&request.token))?;
         if request.copies.len() > CHUNKS_PER_GROUP as usize { Err(Refusal::TooLarge) } else { Ok(request) }
     });

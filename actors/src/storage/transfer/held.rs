@@ -16,7 +16,7 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         return drop(inbound.exchange.refuse(Refusal::Overloaded).await);
     };
     let allowed = inbound.decode::<HeldChunks>().and_then(|HeldChunks { placement }| {
-        node.check_token(&placement.permission(&inbound.peer.name), placement.token(node.id))?;
+        node.check_token(&placement.permission(&inbound.peer.client_name()), placement.token(node.id))?;
         Ok((placement.blob, placement.group, placement.epoch))
     });
     let held = match allowed {

@@ -55,7 +55,7 @@ use tokio::time::{Instant, timeout_at};
 /// The request is refused if there is no permit before its deadline.
 pub async fn serve<T>(node: StorageNode, turn: impl Future<Output = T>, inbound: InboundRequest) {
     let began = Instant::now();
-    let allowed = inbound.decode().and_then(|request| AcceptedWrite::new(&node, &inbound.peer.name, request));
+    let allowed = inbound.decode().and_then(|request| AcceptedWrite::new(&node, &inbound.peer.client_name(), request));
     let request = match allowed {
         Ok(request) => request,
         Err(refusal) => return drop(inbound.exchange.refuse(refusal).await),

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let began = Instant::now();
     let allowed = inbound.decode::<ReadChunk>().and_then(|request| {
-        let permission = Permission::Read { client: &inbound.peer.name, blob: request.chunk.blob };
+        let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.chunk.blob };
         node.check_token(&permission, Some(&request.token)).map(|()| request)
     });
     let request = match allowed {

@@ -1,6 +1,7 @@
 //! The output of `bench --json`.
 
 use super::usage::ByRole;
+use hdrhistogram::Histogram;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -61,6 +62,14 @@ pub struct LatencyReport {
     pub p999: f64,
     /// The longest duration.
     pub max: f64,
+}
+
+impl LatencyReport {
+    /// Summarises durations in microseconds.
+    pub fn of(latencies: &Histogram<u64>) -> LatencyReport {
+        let [p50, p90, p99, p999] = [0.5, 0.9, 0.99, 0.999].map(|it| latencies.value_at_quantile(it) as f64 / 1000.0);
+        LatencyReport { p50, p90, p99, p999, max: latencies.max() as f64 / 1000.0 }
+    }
 }
 
 /// The results of `--floor`.

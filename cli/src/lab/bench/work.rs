@@ -16,9 +16,9 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const SMALL_BYTES: usize = 4096;
+pub(super) const SMALL_BYTES: usize = 4096;
 /// Maximum size of a large test file in bytes. The file is held in memory.
-const SIZE_MAX: u64 = 1 << 30;
+pub(super) const SIZE_MAX: u64 = 1 << 30;
 /// Default number of large files that are transferred in parallel.
 const LARGE_PARALLEL: u16 = 2;
 /// Default number of parallel operations on small and empty files.
@@ -144,17 +144,7 @@ pub struct Bench {
 
 impl Bench {
     pub fn new(world: &World, client: Client, plan: Plan) -> Bench {
-        // Random content, which cannot be compressed.
-        let mut content = Vec::with_capacity(plan.size.max(SMALL_BYTES) + 32);
-        let mut state = world.entropy.number() | 1;
-        while content.len() < plan.size.max(SMALL_BYTES) {
-            // xorshift64* (Vigna 2016)
-            state ^= state >> 12;
-            state ^= state << 25;
-            state ^= state >> 27;
-            content.extend_from_slice(&state.wrapping_mul(0x2545_f491_4f6c_dd1d).to_le_bytes());
-        }
-        let content = Bytes::from(content);
+        let content = random_content(world, plan.size.max(SMALL_BYTES));
         Bench {
             client,
             plan,
@@ -300,14 +290,30 @@ impl Bench {
 
     /// Deletes all files of the benchmark. Does not cancel interrupted uploads.
     pub async fn clean_up(&self) -> Result<(), Failure> {
-        let removal = self.client.tree().delete_all(self.prefix.clone(), |_, _| {}).await;
-        match removal {
-            Removal { stopped: Some(error), .. } => Err(error.into()),
-            Removal { failed: 0, .. } => Ok(()),
-            Removal { failed, .. } => {
-                Err(Failure::new(Exit::Failure, format_args!("{failed} files could not be deleted")))
-            }
-        }
+        delete_all(&self.client, self.prefix.clone()).await
+    }
+}
+
+/// Returns at least `length` random bytes, which cannot be compressed.
+pub(super) fn random_content(world: &World, length: usize) -> Bytes {
+    let mut content = Vec::with_capacity(length + 32);
+    let mut state = world.entropy.number() | 1;
+    while content.len() < length {
+        // xorshift64* (Vigna 2016)
+        state ^= state >> 12;
+        state ^= state << 25;
+        state ^= state >> 27;
+        content.extend_from_slice(&state.wrapping_mul(0x2545_f491_4f6c_dd1d).to_le_bytes());
+    }
+    content.into()
+}
+
+/// Deletes all files whose names begin with `prefix`.
+pub(super) async fn delete_all(client: &Client, prefix: String) -> Result<(), Failure> {
+    match client.tree().delete_all(prefix, |_, _| {}).await {
+        Removal { stopped: Some(error), .. } => Err(error.into()),
+        Removal { failed: 0, .. } => Ok(()),
+        Removal { failed, .. } => Err(Failure::new(Exit::Failure, format_args!("{failed} files could not be deleted"))),
     }
 }
 

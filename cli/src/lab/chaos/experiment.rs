@@ -27,6 +27,8 @@ use tokio::time::{Instant, sleep};
 const POLL: Duration = Duration::from_millis(200);
 /// How long a fault lasts that causes no repair.
 const HOLD: Duration = Duration::from_secs(15);
+/// How long a gateway is away.
+const GATEWAY_HOLD: Duration = Duration::from_secs(2);
 /// How long the cluster may go without progress before it counts as not recovering.
 const RECOVERY: Duration = Duration::from_secs(300);
 /// Number of uploads of which one should get a copy on a certain node.
@@ -76,6 +78,10 @@ impl<'a> Experiments<'a> {
             return Err(no_such_node(node));
         }
         self.check_running()?;
+        // A gateway keeps no state.
+        if node.is_some_and(|node| node.role == Role::Gateway) {
+            return Ok(());
+        }
         let status = self.client.admin().status().await?;
         if !is_whole(&status) {
             return refuse("a node is not alive or not in service".to_owned(), "see `dfs-cli status`");
@@ -169,6 +175,12 @@ impl<'a> Experiments<'a> {
 
     async fn follow(&self, watch: &mut Watch, time: Option<Duration>) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
+        if node.role == Role::Gateway {
+            // The cluster does not notice it, and has nothing to repair.
+            self.inject(watch).await?;
+            sleep(time.unwrap_or(if fault == Fault::Restart { Duration::ZERO } else { GATEWAY_HOLD })).await;
+            return self.undo(node, fault).await;
+        }
         let has_spare = node.role == Role::Storage && watch.status.storage_nodes > watch.status.replication.into();
         let dead_after = self.client.admin().settings().await?.dead_after();
         watch.began = Instant::now();

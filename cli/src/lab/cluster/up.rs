@@ -1,11 +1,12 @@
 //! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that end or start.
 
+use super::env;
 use crate::command::cluster_name::ClusterName;
 use crate::command::connect::ClusterChoice;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
-use crate::lab::launcher::{Launcher, ReadyCluster};
+use crate::lab::launcher::{Launcher, ReadyCluster, RequestedShape};
 use crate::view::output::note;
 use dfs_core::id::NodeName;
 use std::time::Duration;
@@ -17,15 +18,14 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 pub async fn up(
     launcher: &Launcher,
     name: Option<ClusterName>,
-    metadata: Option<u16>,
-    storage: Option<u16>,
+    requested: RequestedShape,
     detach: bool,
 ) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let root = launcher.layout().root();
     note(format_args!("starting the cluster in {}", root.display()));
     let outcome = tokio::select! {
-        outcome = launcher.up(metadata, storage) => outcome,
+        outcome = launcher.up(requested) => outcome,
         () = interrupt.received() => Err(Failure::interrupted()),
     };
     let ReadyCluster { shape, started, missing } = match outcome {
@@ -50,6 +50,13 @@ pub async fn up(
     }
     if !is_current {
         note(format_args!("to use it: export DFS_CLUSTER={selector}"));
+    }
+    if shape.gateways() > 0 {
+        note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
+        // The cluster runs, so this command must go on to watch it.
+        if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
+            note(failure.to_string().trim_end());
+        }
     }
     note("to see it in a browser: dfs-cli dashboard");
     if detach {

@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/cluster.toml             ports of the nodes, id of the cluster
 //! DIR/client.toml              cluster file for clients
+//! DIR/s3.toml                  access key of the user `dev`, if the cluster has a gateway
 //! DIR/certs/                   certificates and keys
 //! DIR/nodes/NAME/node.toml     settings of a node
 //! DIR/nodes/NAME/data/         data of a node
@@ -45,6 +46,10 @@ impl Layout {
 
     pub fn client(&self) -> PathBuf {
         self.0.join(dfs_client::cluster::FILE_NAME)
+    }
+
+    pub fn access_key(&self) -> PathBuf {
+        self.0.join("s3.toml")
     }
 
     pub fn certificates(&self) -> PathBuf {

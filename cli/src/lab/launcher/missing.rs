@@ -27,6 +27,7 @@ impl MissingNodes {
             // A new cluster is initialised with all metadata nodes.
             Role::Metadata if self.is_new => (metadata, metadata),
             Role::Metadata => (metadata / 2 + 1, metadata),
+            Role::Gateway => (0, self.shape.gateways()),
             _ => (self.shape.write_quorum(), storage),
         };
         if self.reasons.keys().filter(|missing| missing.role == name.role).count() <= usize::from(all - needed) {

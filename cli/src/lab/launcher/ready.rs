@@ -1,4 +1,5 @@
-//! Waits until the nodes of a local cluster are ready. The metadata leader reports their state.
+//! Waits until the nodes of a local cluster are ready. The metadata leader reports their state, except that of
+//! gateways: they are ready when they accept connections.
 
 use super::{Launcher, READY_TIMEOUT, log_file};
 use crate::command::exit::Exit;
@@ -7,7 +8,9 @@ use dfs_client::{Client, ClientSettings, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,10 +46,20 @@ impl Launcher {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
                 on_failure(name, failed(Exit::Failure, name, "ended while it was starting".to_owned()))?;
             }
-            let late = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
-                Ok(Ok(nodes)) => not_ready(&names, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
-                _ => names.iter().map(|name| (*name, NO_LEADER)).collect(),
-            };
+            let (gateways, others): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.role == Role::Gateway);
+            let mut late = Vec::new();
+            if !others.is_empty() {
+                late = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
+                    Ok(Ok(nodes)) => not_ready(&others, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
+                    _ => others.iter().map(|name| (*name, NO_LEADER)).collect(),
+                };
+            }
+            for name in gateways {
+                let connect = TcpStream::connect((Ipv4Addr::LOCALHOST, self.record_with(name)?.ports[&name]));
+                if !matches!(timeout(REQUEST_TIMEOUT, connect).await, Ok(Ok(_))) {
+                    late.push((name, "it accepts no connection"));
+                }
+            }
             if late.is_empty() {
                 return Ok(());
             }

@@ -18,7 +18,7 @@ const HEADING: &str = "# A local cluster of dfs-cli. Written by `dfs-cli cluster
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub shape: Shape,
-    /// UDP port of each node on 127.0.0.1.
+    /// Port of each node on 127.0.0.1: TCP for a gateway, else UDP.
     pub ports: BTreeMap<NodeName, u16>,
     /// Id of the cluster. Absent until the cluster has been ready once. After that, the cluster is never initialised
     /// again.
@@ -60,6 +60,7 @@ impl ClusterRecord {
         let ports: BTreeMap<NodeName, u16> = file.ports.into_iter().map(port).collect::<Option<_>>()?;
         let count = |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
         let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
+        let shape = shape.with_gateways(count(Role::Gateway)?).ok()?;
         let cluster = file.cluster.map(|cluster| cluster.parse()).transpose().ok()?;
         shape.names().eq(ports.keys().copied()).then_some(ClusterRecord { shape, ports, cluster })
     }
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     fn record() -> ClusterRecord {
-        let shape = Shape::new(1, 2).unwrap();
+        let shape = Shape::new(1, 2).unwrap().with_gateways(2).unwrap();
         ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None }
     }
 

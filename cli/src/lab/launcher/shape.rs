@@ -1,13 +1,16 @@
-//! The shape of a local cluster: how many metadata nodes and storage nodes it has.
+//! The shape of a local cluster: how many metadata nodes, storage nodes and gateways it has.
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
-use dfs_core::id::{NodeId, NodeName};
+use clap::Args;
+use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::settings::write_quorum;
+use dfs_core::unit::count;
 use std::fmt;
 
 const METADATA_NODES_MAX: u16 = 7;
 const STORAGE_NODES_MAX: u16 = 64;
+const GATEWAYS_MAX: u16 = 16;
 /// Number of copies of each chunk, if there are enough storage nodes.
 const REPLICATION: u8 = 3;
 
@@ -15,10 +18,33 @@ const REPLICATION: u8 = 3;
 pub struct Shape {
     metadata: u16,
     storage: u16,
+    gateways: u16,
+}
+
+/// The numbers of nodes that a user has asked for. An absent number stays as it is, or gets its default.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct RequestedShape {
+    /// Number of metadata nodes: 1, 3, 5 or 7 [default: 3]
+    #[arg(short, long, value_name = "N")]
+    pub metadata: Option<u16>,
+    /// Number of storage nodes [default: 3]
+    #[arg(short, long, value_name = "N")]
+    pub storage: Option<u16>,
+    /// Number of S3 gateways; a cluster can get more later [default: 1]
+    #[arg(short, long, value_name = "N")]
+    pub gateways: Option<u16>,
+}
+
+impl RequestedShape {
+    /// Checks the numbers, and takes those that are absent from `other`.
+    pub fn or(self, other: Shape) -> Result<Shape, Failure> {
+        Shape::new(self.metadata.unwrap_or(other.metadata), self.storage.unwrap_or(other.storage))?
+            .with_gateways(self.gateways.unwrap_or(other.gateways))
+    }
 }
 
 impl Shape {
-    /// Checks the numbers of metadata and storage nodes. The number of metadata nodes must be odd.
+    /// Checks the numbers of metadata and storage nodes. The number of metadata nodes must be odd. There is no gateway.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
         let refused = |message: String, hint: String| Err(Failure::new(Exit::Usage, message).hint(hint));
         match (metadata, storage) {
@@ -39,8 +65,21 @@ impl Shape {
                 format!("{many} storage nodes are too many for one machine"),
                 format!("use at most -s {STORAGE_NODES_MAX}"),
             ),
-            _ => Ok(Shape { metadata, storage }),
+            _ => Ok(Shape { metadata, storage, gateways: 0 }),
         }
+    }
+
+    /// Checks and changes the number of gateways.
+    pub fn with_gateways(self, gateways: u16) -> Result<Shape, Failure> {
+        if gateways > GATEWAYS_MAX {
+            return Err(Failure::new(Exit::Usage, format_args!("{gateways} gateways are too many for one machine"))
+                .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
+        }
+        Ok(Shape { gateways, ..self })
+    }
+
+    pub fn gateways(self) -> u16 {
+        self.gateways
     }
 
     pub fn metadata(self) -> u16 {
@@ -51,10 +90,11 @@ impl Shape {
         self.storage
     }
 
-    /// Returns the names of all nodes, metadata nodes first.
+    /// Returns the names of all nodes, metadata nodes first and gateways last.
     pub fn names(self) -> impl Iterator<Item = NodeName> {
         let ids = |count: u16| (1..=u64::from(count)).map(NodeId);
-        ids(self.metadata).map(NodeName::metadata).chain(ids(self.storage).map(NodeName::storage))
+        let gateways = ids(self.gateways).map(|id| NodeName { role: Role::Gateway, id });
+        ids(self.metadata).map(NodeName::metadata).chain(ids(self.storage).map(NodeName::storage)).chain(gateways)
     }
 
     /// Returns the number of copies of each chunk: three, or the number of storage nodes if there are fewer.
@@ -70,13 +110,17 @@ impl Shape {
 
 impl Default for Shape {
     fn default() -> Self {
-        Shape { metadata: 3, storage: 3 }
+        Shape { metadata: 3, storage: 3, gateways: 1 }
     }
 }
 
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} metadata and {} storage nodes", self.metadata, self.storage)
+        write!(f, "{} metadata and {} storage nodes", self.metadata, self.storage)?;
+        match self.gateways {
+            0 => Ok(()),
+            gateways => write!(f, ", and {}", count(gateways.into(), "S3 gateway", "S3 gateways")),
+        }
     }
 }
 
@@ -103,6 +147,9 @@ mod tests {
     fn a_shape_names_its_nodes_and_its_copies() {
         let names: Vec<String> = Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
         assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
+        let last = Shape::default().names().last().unwrap();
+        assert_eq!(last.to_string(), "gateway-1");
+        assert_eq!(Shape::default().with_gateways(17).unwrap_err().exit, Exit::Usage);
         let copies = [1, 2, 3, 5].map(|storage| Shape::new(1, storage).unwrap().replication());
         assert_eq!(copies, [1, 2, 3, 3]);
     }

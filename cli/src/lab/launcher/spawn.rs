@@ -26,12 +26,15 @@ impl Launcher {
 
         let mut command = Command::new(&self.executable);
         command.arg0("dfs-cli").args(["node", name.role.word(), "--config"]).arg(&settings);
-        command.arg("--fault-file").arg(self.layout.fault(name));
+        let has_data = name.role != Role::Gateway;
+        if has_data {
+            command.arg("--fault-file").arg(self.layout.fault(name));
+        }
         if initialises {
             let members = record.metadata().into_iter().map(|(name, address)| format!("{}={address}", name.id));
             command.args(["--init", "--unless-done", "--members", &members.collect::<Vec<_>>().join(",")]);
             command.args(["--set", &format!("replication={}", record.shape.replication())]);
-        } else {
+        } else if has_data {
             command.arg("--join");
         }
         if self.end_with_parent {
@@ -65,9 +68,10 @@ impl Launcher {
 /// Returns the initial settings file of a node. The paths in it are relative, so the cluster directory can be moved.
 fn settings_text(record: &ClusterRecord, name: NodeName) -> String {
     let port = record.ports.get(&name).copied().unwrap_or_default();
+    let data = if name.role == Role::Gateway { "" } else { "data = \"data\"\n" };
     let text = format!(
         "# Settings of {name}, which you may edit; see `dfs-cli node --help`.\n\
-         node = {}\nlisten = \"127.0.0.1:{port}\"\ndata = \"data\"\nca = \"../../certs/ca.pem\"\n\
+         node = {}\nlisten = \"127.0.0.1:{port}\"\n{data}ca = \"../../certs/ca.pem\"\n\
          certificate = \"../../certs/{name}.pem\"\nkey = \"../../certs/{name}.key\"\n",
         name.id,
     );

@@ -139,7 +139,7 @@ impl Launcher {
         for directory in [root.join("nodes"), self.layout.certificates()] {
             check(&directory, std::fs::remove_dir_all(&directory))?;
         }
-        for file in [self.layout.client(), self.layout.record(), self.layout.lock()] {
+        for file in [self.layout.access_key(), self.layout.client(), self.layout.record(), self.layout.lock()] {
             check(&file, std::fs::remove_file(&file))?;
         }
         match std::fs::remove_dir(root) {

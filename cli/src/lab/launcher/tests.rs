@@ -23,6 +23,10 @@ fn start_one(launcher: &Launcher) -> NodeName {
     name
 }
 
+fn shape(metadata: Option<u16>, storage: Option<u16>) -> RequestedShape {
+    RequestedShape { metadata, storage, gateways: Some(0) }
+}
+
 const RUNS: &str = "exec sleep 600";
 
 #[tokio::test]
@@ -62,7 +66,7 @@ async fn a_node_that_ends_while_it_starts_is_named_with_its_last_message() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path(), "echo 'error: no disk' >&2; exit 1");
-    let failure = launcher.up(Some(1), Some(1)).await.unwrap_err();
+    let failure = launcher.up(shape(Some(1), Some(1))).await.unwrap_err();
     let message = failure.message.strip_prefix("metadata-1").or(failure.message.strip_prefix("storage-1"));
     assert_eq!(message, Some(" ended while it was starting; last log message: no disk"));
     launcher.stop_started().await.unwrap();
@@ -74,13 +78,13 @@ async fn another_shape_than_the_directorys_is_refused() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path(), RUNS);
-    assert_eq!(launcher.up(Some(2), None).await.unwrap_err().exit, Exit::Usage);
+    assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().exit, Exit::Usage);
     assert!(!directory.path().join("cluster").exists());
     launcher.layout.create().unwrap();
     launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
-    let failure = launcher.up(Some(3), None).await.unwrap_err();
+    let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();
     assert!(failure.hint.is_some_and(|hint| hint.contains("use -m 1 -s 2")));
-    assert_eq!(launcher.up(Some(1), Some(0)).await.unwrap_err().exit, Exit::Usage);
+    assert_eq!(launcher.up(shape(Some(1), Some(0))).await.unwrap_err().exit, Exit::Usage);
 }
 
 #[tokio::test]
@@ -91,7 +95,7 @@ async fn a_directory_with_something_else_in_it_is_left_alone() {
     launcher.layout.create().unwrap();
     let file = directory.path().join("cluster/thesis.tex");
     std::fs::write(&file, "precious").unwrap();
-    assert_eq!(launcher.up(None, None).await.unwrap_err().exit, Exit::AlreadyExists);
+    assert_eq!(launcher.up(shape(None, None)).await.unwrap_err().exit, Exit::AlreadyExists);
     assert_eq!(launcher.purge().await.unwrap_err().exit, Exit::NotFound);
     // Deleting a cluster in this directory also keeps the user's file.
     launcher.record().unwrap_err();

@@ -1,6 +1,6 @@
-//! `users`: adds, shows and removes users, and issues their client files.
+//! `users`: adds, changes, shows and removes users, and issues their client files.
 
-use super::{grant_table, names, principal_name};
+use super::{bucket_limit, grant_table, names, principal_name};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -10,7 +10,7 @@ use crate::command::runtime::run_with_client;
 use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
 use crate::verb::file::quota::file_limit;
 use crate::view::output::{note, print, print_lines, show};
-use crate::view::table::{Table, labelled};
+use crate::view::table::{Table, count, labelled};
 use clap::{Args, Subcommand};
 use dfs_client::report::{UserReport, UserRightsReport};
 use dfs_client::{Client, ClientError, FileName, World};
@@ -34,6 +34,7 @@ const ADD_EXAMPLES: &str = "\
 Examples:
   dfs-cli users add alice --quota 100GiB
   dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
+  dfs-cli users add app --no-home --no-file --buckets 5
 
 The user gets all rights on home/NAME. The client file has the user's private key: hand it over in private. It is used with --cluster alice.toml.";
 
@@ -42,6 +43,12 @@ Examples:
   dfs-cli users issue alice --output alice-laptop.toml
 
 Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw. Earlier files stay valid.";
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  dfs-cli users set alice --buckets 10
+
+Buckets that the user already owns stay. A new bucket has no quota; `dfs-cli quota` sets one.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -72,6 +79,18 @@ enum UsersVerb {
     /// Make another client file for a user
     #[command(after_help = ISSUE_EXAMPLES)]
     Issue(IssueArgs),
+    /// Change how many S3 buckets a user may own
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// Name of the user
+        #[arg(value_parser = principal_name)]
+        name: String,
+        /// Number of S3 buckets that the user may own
+        #[arg(long, value_name = "N")]
+        buckets: u32,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
     /// List the users with their groups
     #[command(after_help = LIST_EXAMPLES)]
     List {
@@ -135,6 +154,9 @@ struct AddArgs {
     /// Limit for its files and directories, such as 1M, or none [default: one per 16 KiB of --quota, at least 10k]
     #[arg(long, value_name = "N", value_parser = file_limit)]
     files: Option<LimitChange>,
+    /// Number of S3 buckets that the user may own; --quota does not cover them
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    buckets: u32,
     /// Give the user no directory and no rights
     #[arg(long, conflicts_with_all = ["home", "quota", "files"])]
     no_home: bool,
@@ -149,6 +171,7 @@ impl UsersArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (UsersVerb::Add(AddArgs { issue: IssueArgs { cluster, .. }, .. })
         | UsersVerb::Issue(IssueArgs { cluster, .. })
+        | UsersVerb::Set { cluster, .. }
         | UsersVerb::List { cluster, .. }
         | UsersVerb::Show { cluster, .. }
         | UsersVerb::Remove { cluster, .. }) = &self.verb;
@@ -157,6 +180,7 @@ impl UsersArgs {
             async |world, client| match &self.verb {
                 UsersVerb::Add(arguments) => arguments.run(world, client).await,
                 UsersVerb::Issue(arguments) => arguments.run(world, client).await,
+                UsersVerb::Set { name, buckets, .. } => allow_buckets(client, name, *buckets).await,
                 UsersVerb::List { json, .. } => list(client, *json).await,
                 UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
                 UsersVerb::Remove { name, yes, force, .. } => remove(world, client, name, *yes, *force).await,
@@ -200,9 +224,16 @@ impl AddArgs {
             (Some(home), None) => note(format_args!("added {name}, with all rights on {home}")),
             (None, _) => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
         }
-        let Some(prepared) = prepared else { return Ok(()) };
-        let advise = |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
-        self.issue.report(&prepared.write().map_err(advise)?)
+        if let Some(prepared) = prepared {
+            let advise =
+                |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
+            self.issue.report(&prepared.write().map_err(advise)?)?;
+        }
+        if self.buckets > 0 {
+            let hint = format!("finish with `dfs-cli users set {name} --buckets {}`", self.buckets);
+            allow_buckets(client, name, self.buckets).await.map_err(|failure| failure.hint(hint))?;
+        }
+        Ok(())
     }
 }
 
@@ -215,6 +246,12 @@ impl IssueArgs {
     fn report(&self, issued: &IssuedClientFile) -> Result<(), Failure> {
         show(self.json, || issued, || format!("{}\n", issued.to_string().trim_end()))
     }
+}
+
+async fn allow_buckets(client: &Client, name: &str, buckets: u32) -> Result<(), Failure> {
+    client.buckets().set_limit(name, buckets).await?;
+    note(format_args!("{name} may own {}", count(buckets.into(), "bucket", "buckets")));
+    Ok(())
 }
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
@@ -235,7 +272,8 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
     let grants = client.grants().usable_by(&user).await?;
     let report = UserRightsReport::new(user, grants);
     let text = || {
-        let facts = labelled([("user", report.user.name.clone()), ("groups", names(&report.user.groups))]);
+        let facts = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
+        let facts = labelled(facts.into_iter().chain(bucket_limit(&report.user)));
         let grants = if report.grants.is_empty() {
             "No grant applies.\n".into()
         } else {

@@ -1,6 +1,6 @@
 //! `whoami`: shows the user of a client file, and what it may use.
 
-use super::{grant_table, names};
+use super::{bucket_limit, grant_table, names};
 use crate::command::connect::ClusterArgs;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
@@ -59,10 +59,10 @@ impl WhoamiArgs {
 }
 
 fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
-    let UserRightsReport { user: UserReport { name, groups }, grants } = rights;
+    let UserRightsReport { user: UserReport { name, groups, .. }, grants } = rights;
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
-    let facts =
-        labelled([("user", user), ("groups", names(groups)), ("key", key.clone()), ("expires", expires + " UTC")]);
+    let facts = [("user", user), ("groups", names(groups)), ("key", key.clone()), ("expires", expires + " UTC")];
+    let facts = labelled(facts.into_iter().chain(bucket_limit(&rights.user)));
     match (admin, grants.is_empty()) {
         (true, _) => format!("{facts}\nAn administrator has all rights everywhere.\n"),
         (false, true) => format!("{facts}\nYou have no rights yet. Ask an administrator for a grant.\n"),

@@ -48,6 +48,9 @@ enum CertsVerb {
         /// Number of storage nodes
         #[arg(short, long, value_name = "N", default_value_t = 3)]
         storage: u16,
+        /// Number of S3 gateways
+        #[arg(short, long, value_name = "N", default_value_t = 0)]
+        gateways: u16,
     },
     /// Create a certificate authority
     #[command(after_help = "Example:\n  dfs-cli certs ca --dir certs")]
@@ -58,12 +61,13 @@ enum CertsVerb {
     },
     /// Issue a certificate with a new key
     #[command(after_help = "Examples:\n  dfs-cli certs issue --role storage --name 4\n  \
+                                        dfs-cli certs issue --role gateway --name 1\n  \
                                         dfs-cli certs issue --role client --name alice --days 30")]
     Issue {
-        /// Role of the certificate's owner: metadata, storage, client or admin
+        /// Role of the certificate's owner: metadata, storage, gateway, client or admin
         #[arg(long)]
         role: Role,
-        /// Number of the node, or name of the client
+        /// Number of the node or gateway, or name of the client
         #[arg(long)]
         name: String,
         /// Number of days for which the certificate is valid
@@ -110,8 +114,9 @@ impl CertsArgs {
     pub fn run(self) -> Result<(), Failure> {
         let created = |path: &Path| format!("created {}\n", path.display());
         runtime::run(async |world| match self.verb {
-            CertsVerb::Dev { dir, metadata, storage } => {
-                let nodes = Shape::new(metadata, storage)?.names().map(|name| (name.role, name.id.to_string()));
+            CertsVerb::Dev { dir, metadata, storage, gateways } => {
+                let shape = Shape::new(metadata, storage)?.with_gateways(gateways)?;
+                let nodes = shape.names().map(|name| (name.role, name.id.to_string()));
                 let paths = CertificateDirectory::new(&dir).complete(&world, nodes)?;
                 if paths.is_empty() {
                     return print(format_args!("all certificates exist in {}\n", dir.display()));

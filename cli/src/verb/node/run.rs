@@ -1,7 +1,8 @@
-//! `node`: runs one node of a cluster.
+//! `node`: runs one node of a cluster, or an S3 gateway.
 
 mod daemon;
 mod flags;
+mod gateway;
 mod members;
 mod watchdog;
 
@@ -15,7 +16,7 @@ pub use daemon::unusable;
 use dfs_core::id::Role;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_nodes::InitialiseCluster;
-use dfs_nodes::settings::{NodeSettings, SettingsFile, Sources};
+use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsError, SettingsFile, Sources};
 use flags::SettingFlags;
 use members::Members;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,7 @@ Examples:
   dfs-cli node storage --config /etc/dfs/node.toml --log-level debug
   dfs-cli node metadata --config /etc/dfs/node.toml
   dfs-cli node storage --config /etc/dfs/node.toml --join
+  dfs-cli node gateway --config /etc/dfs/gateway.toml
   dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001
 
 Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY) or as an option. Options override the environment, which overrides the file.";
@@ -32,7 +34,7 @@ Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct NodeArgs {
-    /// Role of the node: metadata or storage
+    /// Role of the node: metadata, storage or gateway
     role: Role,
     /// TOML file with settings; paths in it are relative to its directory
     #[arg(long, value_name = "FILE")]
@@ -64,6 +66,9 @@ pub struct NodeArgs {
 
 impl NodeArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if self.role == Role::Gateway {
+            return self.run_gateway();
+        }
         let mut settings = load_settings(self.role, self.config.as_deref(), self.flags.0.clone())?;
         settings.may_be_empty = self.join || self.init;
         let initialisation = match &self.members {
@@ -83,8 +88,23 @@ impl NodeArgs {
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
-        let repeats = logging::start(&settings)?;
+        let repeats =
+            logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
         daemon::run(settings, initialisation, repeats, self.fault_file)
+    }
+
+    fn run_gateway(self) -> Result<(), Failure> {
+        if self.join || self.init || self.fault_file.is_some() {
+            return Err(
+                Failure::new(Exit::Usage, "a gateway has no data directory").hint("leave out --join and --init")
+            );
+        }
+        let settings = load(self.config.as_deref(), self.flags.0, GatewaySettings::load)?;
+        if let Some(parent) = self.end_with_parent {
+            daemon::end_with(parent)?;
+        }
+        runtime::avoid_huge_pages();
+        gateway::run(&settings, logging::start(settings.name(), &settings.log_level, settings.log_format, None)?)
     }
 
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {
@@ -99,6 +119,14 @@ pub fn load_settings(
     config: Option<&Path>,
     flags: Vec<(&'static str, String)>,
 ) -> Result<NodeSettings, Failure> {
+    load(config, flags, |sources| NodeSettings::load(role, sources))
+}
+
+fn load<T>(
+    config: Option<&Path>,
+    flags: Vec<(&'static str, String)>,
+    parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
+) -> Result<T, Failure> {
     let text = match config {
         Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
         None => String::new(),
@@ -108,7 +136,7 @@ pub fn load_settings(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .collect();
     let sources = Sources { file, environment, flags };
-    NodeSettings::load(role, &sources).map_err(|error| Failure::new(Exit::Usage, error))
+    parse(&sources).map_err(|error| Failure::new(Exit::Usage, error))
 }
 
 #[cfg(test)]

@@ -119,8 +119,8 @@ impl<S: Subscriber> Layer<S> for Repeats {
         let metadata = event.metadata();
         // `tracing` names all other events `event FILE:LINE`.
         let has_name = !metadata.name().starts_with("event ");
-        // Whoever enables debug lines wants to see each of them.
-        if has_name || *metadata.level() > Level::INFO {
+        // Whoever enables debug lines wants to see each of them. The access log of a gateway must be complete too.
+        if has_name || *metadata.level() > Level::INFO || metadata.target() == dfs_nodes::ACCESS_TARGET {
             return true;
         }
         let mut text = String::new();

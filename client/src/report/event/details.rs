@@ -212,6 +212,61 @@ pub enum EventDetails {
         /// Number of other files that the same user gave the same number within a second.
         others: u64,
     },
+    /// An access key was created or imported. The kind is `access`.
+    AccessKeyCreated {
+        /// The name in the certificate of the user who has created it.
+        by: String,
+        /// The id of the key.
+        access_key_id: String,
+        /// The user whose rights it has.
+        user: String,
+        /// True if it comes from another system.
+        imported: bool,
+    },
+    /// An access key was revoked. The kind is `access`.
+    AccessKeyRevoked {
+        /// The name in the certificate of the user who has revoked it.
+        by: String,
+        /// The id of the key.
+        access_key_id: String,
+        /// The user whose rights it had.
+        user: String,
+    },
+    /// An administrator exported the secret from which those of access keys are derived. The kind is `access`.
+    KeySecretExported {
+        /// The name in the certificate of the administrator.
+        by: String,
+    },
+    /// An administrator imported that secret after a recovery. The kind is `access`.
+    KeySecretImported {
+        /// The name in the certificate of the administrator.
+        by: String,
+    },
+    /// A bucket was created, or a directory became one. The kind is `bucket`.
+    BucketCreated {
+        /// The name of the user who has created it.
+        by: String,
+        /// The name of the bucket, or `#` and the id of its directory if you may not list it.
+        bucket: String,
+        /// The user for whom it counts.
+        owner: String,
+    },
+    /// A bucket was removed. The kind is `bucket`.
+    BucketRemoved {
+        /// The name of the user who has removed it.
+        by: String,
+        /// The name of the bucket, or `#` and the id of its directory if you may not list it.
+        bucket: String,
+    },
+    /// An administrator set how many buckets a user may own. The kind is `access`.
+    BucketLimitSet {
+        /// The name in the certificate of the administrator.
+        by: String,
+        /// The name of the user.
+        user: String,
+        /// The number of buckets.
+        buckets: u32,
+    },
 }
 
 /// A setting with its new value.
@@ -305,6 +360,19 @@ impl From<&Decision> for EventDetails {
             Decision::RedundancySet { by, place, copies, others } => {
                 EventDetails::RedundancySet { by, name: place.to_string(), copies, others }
             }
+            Decision::AccessKeyCreated { by, id, user, is_imported } => {
+                EventDetails::AccessKeyCreated { by, access_key_id: id.to_string(), user, imported: is_imported }
+            }
+            Decision::AccessKeyRevoked { by, id, user } => {
+                EventDetails::AccessKeyRevoked { by, access_key_id: id.to_string(), user }
+            }
+            Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
+            Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },
+            Decision::BucketCreated { by, place, owner } => {
+                EventDetails::BucketCreated { by, bucket: place.to_string(), owner }
+            }
+            Decision::BucketRemoved { by, place } => EventDetails::BucketRemoved { by, bucket: place.to_string() },
+            Decision::BucketLimitSet { by, user, buckets } => EventDetails::BucketLimitSet { by, user, buckets },
             Decision::UnknownChunksDiscarded { by } => EventDetails::UnknownChunksDiscarded { by },
         }
     }

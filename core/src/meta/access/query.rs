@@ -26,12 +26,15 @@ impl Access<'_> {
     /// # Errors
     /// The caller has no right on the name, or the start of the path is gone.
     pub fn find_entry(&self, target: &FileTarget) -> Result<FoundEntry, MetadataError> {
-        let Some(permit) = self.look_at(target)? else { return Ok(FoundEntry { entry: None, rights: Rights::NONE }) };
+        let Some(permit) = self.look_at(target)? else {
+            return Ok(FoundEntry { entry: None, rights: Rights::NONE, is_sealed: false });
+        };
         let mut entry = attribute::find_entry(self.view, target)?;
         entry.iter_mut().for_each(|entry| permit.conceal(entry));
         // An inode that has expired is like one that never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
-        Ok(FoundEntry { entry, rights: if is_known { permit.rights } else { Rights::NONE } })
+        let rights = if is_known { permit.rights } else { Rights::NONE };
+        Ok(FoundEntry { entry, rights, is_sealed: !rights.is_empty() && self.is_sealed(target)? })
     }
 
     /// Checks that the caller has any right on a file or directory, or is on the way to a grant. Returns `None` for an id that the
@@ -61,15 +64,22 @@ impl Access<'_> {
     /// # Errors
     /// Those of [`Access::find_entry`].
     pub fn open_entry(&self, target: &FileTarget) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
-        let (found, mut groups) = (self.find_entry(target)?, Vec::new());
-        if let Some(ListEntry::File(info)) = &found.entry
-            && let Some(blob) = info.blob.filter(|_| found.rights.has(Right::Read))
-            && info.chunk_size.chunk_count(info.size) <= CHUNKS_PER_GROUP.into()
-        {
-            let request = LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 };
-            groups = content::locate(self.view, &request)?;
-        }
+        let found = self.find_entry(target)?;
+        let groups = match &found.entry {
+            Some(ListEntry::File(info)) if found.rights.has(Right::Read) => self.locate_single_group(info)?,
+            _ => Vec::new(),
+        };
         Ok((found, groups))
+    }
+
+    /// Locates the chunks of a file that the caller may read, if they are a single group.
+    pub(super) fn locate_single_group(&self, file: &FileInfo) -> Result<Vec<GroupLocations>, MetadataError> {
+        match file.blob.filter(|_| file.chunk_size.chunk_count(file.size) <= CHUNKS_PER_GROUP.into()) {
+            Some(blob) => {
+                content::locate(self.view, &LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 })
+            }
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Returns the number of copies of a file, or of new files below a directory.

@@ -3,7 +3,7 @@
 //! An upload belongs to its user. The check at its start only lets it fail early: the commit decides where the bytes go, and is
 //! checked again.
 
-use super::{Access, Permit};
+use super::{Access, Permit, directory_of};
 use crate::id::{BlobNumber, InodeId, Revision, UploadNonce};
 use crate::limit::COMMIT_EXTENTS_MAX;
 use crate::meta::blob::allocation::{self, Allocation, PlacementNeed};
@@ -87,6 +87,10 @@ impl Access<'_> {
         let require = |right| match target {
             UploadTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             UploadTarget::Nameless(directory) => self.require_in(*directory, right),
+            UploadTarget::Replace(path) if self.is_signed() => {
+                self.require_in_bucket(path.start, directory_of(path.name.as_bytes()), right)?;
+                self.require_above(path, right)
+            }
             UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
                 self.require_above(path, right)
             }
@@ -139,6 +143,8 @@ impl Access<'_> {
             CommitTarget::Path(path, _) => self.require_above(path, right),
             CommitTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             CommitTarget::Nameless(directory, _) => self.require_in(*directory, right),
+            CommitTarget::Object(new) => self.may_write_object(&new.key),
+            CommitTarget::Part(new) => self.may_write_object(&new.upload.key),
         };
         let permit = require(Right::Write)?;
         if let Some(CheckedUpload::Open(finished)) = &commit.upload {
@@ -171,6 +177,8 @@ impl Access<'_> {
         match target {
             CommitTarget::Path(path, _) => Ok(path::occupant(self.view, path)?.0),
             CommitTarget::Nameless(directory, _) => Ok(inodes::directory_or_root(self.view, *directory)?.0),
+            CommitTarget::Object(new) => Ok(path::last_directory(self.view, &new.key.path())?),
+            CommitTarget::Part(new) => Ok(path::last_directory(self.view, &new.upload.key.path())?),
             CommitTarget::Inode(_) => Err(Refusal::InconsistentCommit.into()),
         }
     }

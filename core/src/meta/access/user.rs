@@ -2,7 +2,7 @@
 
 use super::Access;
 use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, USER_GROUPS_MAX};
-use crate::meta::cluster::revocation;
+use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::grants;
 use crate::meta::record::UserRecord;
 use crate::meta::state::{Transaction, USERS};
@@ -10,7 +10,7 @@ use crate::meta::table::{MetadataError, PageBudget, StateReader};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
     ANONYMOUS, AddUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal, Quota, RemoveUser, Revoked,
-    Rights, SetMembership, SetQuota,
+    Rights, SetBucketLimit, SetMembership, SetQuota,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -32,11 +32,19 @@ pub fn add(tx: &mut Transaction<'_>, AddUser { name, home }: &AddUser) -> Result
     Ok(Some(EventPlace::new(home, make.path.name.as_bytes())))
 }
 
-/// Revokes the name of a user, and deletes its record. Its grants can stay, because nobody can use the name again.
+/// Revokes the name of a user, and deletes its record and its access keys. Its grants can stay, because nobody can use the name again.
 pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Result<(), MetadataError> {
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
     tx.delete(USERS, name.clone());
+    access_key::of_user(&tx.state, name)?.into_iter().for_each(|key| access_key::remove(tx, key));
+    Ok(())
+}
+
+/// Sets how many buckets a user may own.
+pub fn set_bucket_limit(tx: &mut Transaction<'_>, request: &SetBucketLimit) -> Result<(), MetadataError> {
+    let record = UserRecord { buckets_max: request.buckets, ..existing(&tx.state, &request.user)? };
+    tx.put(USERS, request.user.clone(), &record);
     Ok(())
 }
 
@@ -78,13 +86,14 @@ pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), Met
     Ok(())
 }
 
-fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord, MetadataError> {
+/// Returns a user that was added.
+pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord, MetadataError> {
     check_usable(view, user)?;
     Ok(USERS.get(view, user.to_owned())?.ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
 }
 
 fn info(name: String, record: UserRecord) -> UserInfo {
-    UserInfo { name, groups: record.groups.into_iter().collect() }
+    UserInfo { name, groups: record.groups.into_iter().collect(), buckets_max: record.buckets_max }
 }
 
 impl Access<'_> {

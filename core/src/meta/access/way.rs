@@ -75,7 +75,9 @@ impl Access<'_> {
         let groups = self.requester.groups.iter().map(String::as_str).chain([EVERYONE]);
         let groups = groups.map(|group| Principal::Group(group.to_owned()));
         let (mut ways, mut all_reads, mut read_for) = (Ways::default(), 0, BTreeMap::<String, (usize, usize)>::new());
-        for principal in [Principal::User(self.requester.user.clone())].into_iter().chain(groups) {
+        for principal in
+            [Principal::User(self.requester.user.clone())].into_iter().chain(groups).filter(|it| self.requester.is(it))
+        {
             let mut granted = grants::by_author(&principal, None);
             while let Some(((_, author, directory), rights)) = granted.next(self.view)?
                 && (author.is_empty() || all_reads < WAY_READS_MAX)

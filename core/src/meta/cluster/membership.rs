@@ -4,8 +4,8 @@ use super::query;
 use crate::id::{BootId, ClusterId, Incarnation, NodeId, StoreId};
 use crate::limit::REPLICATION_MAX;
 use crate::location::{Domains, Location};
-use crate::meta::record::{ClusterRecord, NodeRecord};
-use crate::meta::state::{CLUSTER, NODES, TOKEN_SECRET, Transaction};
+use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
+use crate::meta::state::{CLUSTER, NODES, SECRETS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{ChangeSettings, NodeMode, SetNodeMode};
 use crate::quorum::WriteQuorum;
@@ -53,7 +53,7 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
     settings.check().map_err(Refusal::from)?;
     let record = ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings };
     tx.put(CLUSTER, (), &record);
-    tx.put(TOKEN_SECRET, (), &secret);
+    tx.put(SECRETS, (), &SecretRecord::new(secret));
     Ok(())
 }
 

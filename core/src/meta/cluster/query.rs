@@ -3,7 +3,7 @@
 use crate::id::{ClusterIdentity, NodeId};
 use crate::limit::STATE_TIME_BEHIND_MAX_MS;
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
-use crate::meta::state::{CLUSTER, COUNTERS, NODES, TOKEN_SECRET};
+use crate::meta::state::{CLUSTER, COUNTERS, NODES, SECRETS};
 use crate::meta::table::{StateError, StateReader};
 use crate::quorum::WriteQuorum;
 use crate::settings::ClusterSettings;
@@ -39,7 +39,7 @@ pub fn cluster(view: &dyn StateReader) -> Result<Option<(ClusterIdentity, Cluste
 
 /// Returns the secret from which the keys of storage nodes are derived, or `None` if the cluster is not initialised.
 pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, StateError> {
-    TOKEN_SECRET.get(view, ())
+    Ok(SECRETS.get(view, ())?.map(|secrets| secrets.tokens))
 }
 
 /// Returns true if the leader has to write [`Tick`](crate::meta::Tick) commands while there are no other log entries.

@@ -4,7 +4,7 @@ use super::query;
 use crate::id::{NodeId, StoreId};
 use crate::location::{DomainKind, Domains};
 use crate::meta::record::NodeRecord;
-use crate::meta::state::{NODES, TOKEN_SECRET};
+use crate::meta::state::{NODES, SECRETS};
 use crate::meta::table::{StateError, StateOverlay, StateReader};
 use crate::model::NodeMode;
 use crate::token::{StoreKey, TokenSecret};
@@ -49,7 +49,7 @@ impl StorageNodes {
     /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
     #[must_use]
     pub fn have_changed(state: &StateOverlay<'_>) -> bool {
-        NODES.is_changed_in(state) || TOKEN_SECRET.is_changed_in(state)
+        NODES.is_changed_in(state) || SECRETS.is_changed_in(state)
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.

@@ -2,26 +2,21 @@
 
 use super::checked::{CheckedCommit, CheckedUpload};
 use super::new_content::{NewContent, NewVersion};
-use super::{small_file, upload};
+use super::new_file::{self, NewFile, NewPlace};
+use super::{multipart, small_file, upload};
 use crate::id::{InodeId, Revision};
 use crate::limit::EDITED_FILE_BYTES_MAX;
 use crate::meta::blob::completion;
-use crate::meta::inode::requester::Requester;
-use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{description, inodes, mark, quota, reservation, trash, version};
-use crate::meta::record::{
-    Amount, EntryTarget, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashRecord,
-};
+use crate::meta::inode::{bucket, description, inodes, quota, version};
+use crate::meta::record::{ExtentTotals, InodeBody, InodeRecord};
 use crate::meta::session::claim;
-use crate::meta::state::{BLOBS, INODES, QuotaAllowance, Transaction};
-use crate::meta::table::{MetadataError, StateError};
-use crate::meta::tree::{entries, path, removal, replication};
+use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
+use crate::meta::table::MetadataError;
+use crate::meta::tree::path;
 use crate::model::{
-    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FilePath, FileTarget, FileType,
-    NewInode, RemovalReason, Right,
+    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget, FileType, NewInode,
 };
 use crate::name::FileName;
-use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
 /// Executes a commit. If it is refused, its upload can be used for another one.
@@ -48,7 +43,7 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
         }
         CommitTarget::Nameless(directory, new) => {
             let (directory, _) = inodes::directory_or_root(&tx.state, *directory)?;
-            create(tx, content, new, directory, None)
+            Ok(NewFile::plain(*new, directory, NewPlace::Nameless).create(tx, &content)?.committed(None)?)
         }
         CommitTarget::Path(path, new) => {
             let (directory, present) = path::occupant(&tx.state, path)?;
@@ -58,9 +53,14 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
                 Some((id, record)) if commit.mode == CommitMode::Append => {
                     edit(tx, content, (id, path.name.clone(), record))
                 }
-                _ => create(tx, content, new, directory, Some(NewName { path, replaced: present.map(|(id, _)| id) })),
+                _ => {
+                    let file = NewFile::plain(*new, directory, NewPlace::Name(path, present.map(|(id, _)| id)));
+                    Ok(file.create(tx, &content)?.committed(Some(&path.name))?)
+                }
             }
         }
+        CommitTarget::Object(object) => new_file::create_object(tx, &content, object, None),
+        CommitTarget::Part(part) => multipart::store_part(tx, &content, part),
     }?;
     if commit.upload.is_some() {
         quota::check_displaced(tx, committed.file.inode)?;
@@ -93,6 +93,8 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
     let fits_target = match target {
         CommitTarget::Path(_, new) => can_be(new),
         CommitTarget::Inode(_) => expect != Expect::Absent,
+        CommitTarget::Object(new) => expect == Expect::Any && !new.key.is_directory,
+        CommitTarget::Part(_) => expect == Expect::Any,
         CommitTarget::Nameless(_, new) => can_be(new) && !matches!(expect, Expect::Revision(_)),
     };
     if fits_mode && fits_target { Ok(()) } else { Err(Refusal::InconsistentCommit) }
@@ -117,6 +119,7 @@ fn edit(
         return Err(Refusal::NotRegularFile.into());
     };
     claim::check_not_lost(tx, id)?;
+    bucket::check_unsealed(tx, &old)?;
     let (commit, owner) = (content.commit, (id, *redundancy));
     let NewVersion { version, crowded } = match commit.mode {
         CommitMode::Replace => content.replace(tx, owner, content.base(tx)?.as_ref())?,
@@ -135,113 +138,13 @@ fn edit(
     if commit.mode == CommitMode::Merge && record.version().is_some_and(|after| only_tidies(before, after.totals())) {
         tx.usage.allowance = QuotaAllowance::Double;
     } else if record.stored_bytes() > before.stored_bytes {
-        check_nameless(tx, id, &record)?;
+        new_file::check_nameless(tx, id, &record)?;
     }
-    Ok(Committed { file: description::file(id, name, record)?, previous, crowded })
+    Ok(Committed { file: description::file(id, name, record)?, previous, crowded, object: None })
 }
 
 /// Returns true if a merge may exceed quotas. A client chooses its bytes, so it must not add data, nor store more than twice
 /// the data. That alone is no bound: a file can use one blob many times, and so have any amount of data.
 fn only_tidies(before: ExtentTotals, after: ExtentTotals) -> bool {
     after.data_bytes <= before.data_bytes && after.stored_bytes <= after.data_bytes.saturating_mul(2)
-}
-
-/// Fails if a file is in the trash, and would not fit into its quotas. The trash does not count against them, so a file could
-/// otherwise grow there without a limit.
-fn check_nameless(tx: &mut Transaction<'_>, id: InodeId, file: &InodeRecord) -> Result<(), MetadataError> {
-    if !matches!(file.place, InodePlace::Trash(_)) {
-        return Ok(());
-    }
-    // This gives back the reservation of the upload.
-    quota::settle(tx)?;
-    let marked = mark::of_inode(&tx.state, id, file)?;
-    quota::check_room(&tx.state, &marked, Amount::file(file.stored_bytes()), Amount::default())
-}
-
-/// The name that a new file gets.
-#[derive(Clone, Copy)]
-struct NewName<'c> {
-    path: &'c FilePath,
-    /// The file that has the name.
-    replaced: Option<InodeId>,
-}
-
-/// Creates a file. `directory` is the last one on its path that exists, or the one that a file without a name belongs to.
-fn create(
-    tx: &mut Transaction<'_>,
-    content: NewContent<'_>,
-    new: &NewInode,
-    directory: InodeId,
-    name: Option<NewName<'_>>,
-) -> Result<Committed, MetadataError> {
-    let (commit, base) = (content.commit, content.base(tx)?);
-    let redundancy = Redundancy::Copies(copies(tx, &content, base.as_ref(), new, directory, name.as_ref())?);
-    let id = reservation::use_id(tx, new.id)?;
-    let NewVersion { version, crowded } = content.replace(tx, (id, redundancy), base.as_ref())?;
-    let (mut attributes, target) = (commit.attributes.apply(new.attributes), EntryTarget::File(id));
-    let place = match name {
-        None => {
-            let marked = mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?)?;
-            InodePlace::Trash(trash::add(tx, Retention::Brief, &TrashRecord::new(TrashItem::Entry(target), marked)))
-        }
-        Some(NewName { path, replaced }) => {
-            if let Some(replaced) = replaced {
-                let link = Link { directory, component: path.name.base().into() };
-                let old =
-                    removal::unlink(tx, &link, EntryTarget::File(replaced), RemovalReason::Replaced, path.parents)?
-                        .attributes;
-                if old.file_type == attributes.file_type {
-                    // As after a write, other bytes do not run with the rights of the old owner.
-                    let lends_rights = attributes.mode.is_none() || attributes.owner.is_none() && old.owner.is_some();
-                    attributes.mode = attributes
-                        .mode
-                        .or(old.mode)
-                        .map(|mode| if lends_rights { mode.without_set_id() } else { mode });
-                    attributes.owner = attributes.owner.or(old.owner);
-                }
-            }
-            InodePlace::Linked { first: entries::add(tx, path, target, None)?, count: 1 }
-        }
-    };
-    let source = commit.base.map(|base| tx.get(INODES, base.inode)).transpose()?.flatten();
-    let extended = source.map(|source| source.extended).unwrap_or_default();
-    let body = version::set(tx, id, None, (version, redundancy), false)?;
-    let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body };
-    inodes::put(tx, id, &record)?;
-    check_nameless(tx, id, &record)?;
-    let name = name.map_or_else(|| FileName::of_nameless(id), |name| name.path.name.clone());
-    Ok(Committed { file: description::file(id, name, record)?, previous: None, crowded })
-}
-
-/// Returns the number of copies of a new file. See [`NewInode::replication`].
-fn copies(
-    tx: &Transaction<'_>,
-    content: &NewContent<'_>,
-    base: Option<&FoundVersion>,
-    new: &NewInode,
-    directory: InodeId,
-    name: Option<&NewName<'_>>,
-) -> Result<u8, MetadataError> {
-    let inherited = || replication::inherited(&tx.state, directory);
-    let (uploaded, copied) = (content.uploaded_copies(), base.map(|base| base.redundancy.copies()));
-    if !tx.request.is_privileged && new.replication.is_none() {
-        // The upload may have been opened elsewhere. Only a manager can give a file another number than that of its directory.
-        let inherited = inherited()?;
-        let is_manager = || -> Result<bool, StateError> {
-            let parent = inodes::referred(&tx.state, directory)?;
-            Ok(Requester::of(tx)?.at_first_name(&tx.state, directory, &parent)?.has(Right::Manage))
-        };
-        if uploaded.into_iter().chain(copied).all(|copies| copies == inherited) || !is_manager()? {
-            return Ok(inherited);
-        }
-    }
-    // The number of an open upload was checked when it was opened. That of a small one comes from the client.
-    let is_checked =
-        matches!(content.commit.upload, Some(CheckedUpload::Open(_))) || content.commit.mode == CommitMode::Append;
-    match (new.replication.or(uploaded.filter(|_| base.is_none())), name, uploaded.max(copied)) {
-        (Some(asked), ..) if Some(asked) == uploaded && (is_checked || name.is_none()) => Ok(asked),
-        (Some(asked), ..) => replication::allowed(&tx.state, Some(asked), inherited()?),
-        (None, None, Some(known)) => Ok(known),
-        (None, _, known) => Ok(inherited()?.max(known.unwrap_or(0))),
-    }
 }

@@ -7,10 +7,10 @@ use crate::meta::blob::uses;
 use crate::meta::inode::extent_editor::{EditedLayout, ExtentEditor};
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{extent, version};
-use crate::meta::record::{BlobRecord, ExtentRecord, VersionId, VersionLayout, VersionRecord};
+use crate::meta::record::{BlobRecord, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::MetadataError;
-use crate::model::{CommitMode, EditedRange, RangeSource};
+use crate::model::{CommitMode, Digests, EditedRange, RangeSource};
 use crate::quorum::Redundancy;
 use crate::range::FileSpan;
 use crate::refusal::Refusal;
@@ -85,6 +85,19 @@ impl<'c> NewContent<'c> {
         Ok(())
     }
 
+    /// Adds extents of other files, in file order. The commit must have no ranges.
+    pub fn with_extents(self, extents: Vec<ExtentRecord>) -> NewContent<'c> {
+        let added = extents.into_iter().map(|extent| ExtentRecord { commit: self.number, ..extent }).collect();
+        NewContent { added, ..self }
+    }
+
+    /// Returns the digests of the base, if the commit copies exactly the bytes that they are of.
+    fn copied_digests(&self, base: Option<&FoundVersion>) -> Option<Digests> {
+        let is_in_place = |range: &EditedRange| range.source == RangeSource::Base(range.span.offset);
+        let base = base.filter(|base| base.undone.is_none() && base.version.size == self.commit.size)?;
+        base.version.object.as_ref().filter(|_| self.commit.ranges.iter().all(is_in_place))?.digests.clone()
+    }
+
     /// Returns the number of copies of the upload, if there is one.
     pub fn uploaded_copies(&self) -> Option<u8> {
         self.blob.as_ref().map(BlobRecord::copies)
@@ -125,12 +138,20 @@ impl<'c> NewContent<'c> {
                 editor.finish(tx, wanted)?
             }
         };
-        let chunk_size = self.blob.as_ref().map(|blob| blob.chunk_size).or(base.map(|base| base.version.chunk_size));
+        let chunk_size = match layout {
+            // Readers of a whole blob use this size. The blob may be that of a part, or any one of the base.
+            VersionLayout::Whole(blob) => Some(BLOBS.referred(&tx.state, blob)?.chunk_size),
+            _ => self.blob.as_ref().map(|blob| blob.chunk_size).or(base.map(|base| base.version.chunk_size)),
+        };
         let version = VersionRecord {
             layout,
             created: number,
             commit: number,
             committed_at: tx.request.time,
+            stored_at: tx.counters.time,
+            object: self
+                .copied_digests(base)
+                .map(|it| Box::new(ObjectRecord { digests: Some(it), ..ObjectRecord::default() })),
             user: tx.request.user.clone(),
             size,
             chunk_size: chunk_size.unwrap_or_default(),
@@ -162,7 +183,8 @@ impl<'c> NewContent<'c> {
         editor.check_ranges(tx)?;
         let EditedLayout { layout, crowded } = editor.finish(tx, wanted)?;
         let (committed_at, user) = (tx.request.time, tx.request.user.clone());
-        let version = VersionRecord { commit: self.number, committed_at, user, size, layout, ..*current };
+        let (commit, stored_at) = (self.number, tx.counters.time);
+        let version = VersionRecord { commit, committed_at, stored_at, user, size, layout, object: None, ..*current };
         Ok(NewVersion { version, crowded })
     }
 

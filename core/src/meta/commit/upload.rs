@@ -95,7 +95,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     }
     tx.put(OPEN_UPLOADS, (NameBytes::from(&name), Reverse(blob)), &());
     let (user, charge) = (tx.request.user.clone(), UploadCharge { credit: charged.credit, ..UploadCharge::default() });
-    let record = UploadRecord { blob, user, name, size_hint, source_time, marked: charged.marked, charge };
+    let (is_signed, marked) = (tx.request.is_signed, charged.marked);
+    let record = UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge };
     charge::put(tx, record, &open, chunk_size)?;
     charge::check_unreported(tx)?;
     tx.counters.open_uploads += 1;

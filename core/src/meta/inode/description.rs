@@ -30,7 +30,7 @@ pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, State
 /// Returns a whole name that an inode has, or the last one that it had.
 pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<FileName, StateError> {
     let name = match &record.place {
-        InodePlace::Root | InodePlace::Held(_) => None,
+        InodePlace::Root | InodePlace::Held(_) | InodePlace::Kept(_) => None,
         InodePlace::Linked { first, .. } => Some(whole_name(view, first)?),
         InodePlace::Trash(key) => TRASH.referred(view, *key)?.origin.map(|origin| origin.name),
     };

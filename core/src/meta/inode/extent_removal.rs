@@ -7,7 +7,7 @@ use crate::id::{BlobNumber, CommitNumber};
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
-use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction};
+use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction, VERSION_PARTS};
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use std::ops::RangeInclusive;
 
@@ -18,6 +18,13 @@ pub fn remove_version(
     version: &VersionRecord,
     room: &mut usize,
 ) -> Result<bool, MetadataError> {
+    // An edit clears the object's record, and leaves the rows of its parts.
+    if version.commit != version.created || version.object.as_ref().is_some_and(|object| object.upload.is_some()) {
+        take(tx, VERSION_PARTS, (id.created, 0)..=(id.created, u32::MAX), room)?;
+        if *room == 0 {
+            return Ok(false);
+        }
+    }
     match version.layout {
         VersionLayout::Whole(blob) => return uses::remove(tx, blob, id).map(|()| true),
         VersionLayout::Extents(totals) if totals.count == 0 && version.commit == version.created => return Ok(true),

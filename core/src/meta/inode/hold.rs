@@ -43,7 +43,7 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
         InodePlace::Trash(key) => {
             RemovalGrace::read(&tx.state, tx.counters.time)?.left(key) < Duration::from_millis(PURGE_DELAY_MS)
         }
-        InodePlace::Root | InodePlace::Linked { .. } => false,
+        InodePlace::Root | InodePlace::Linked { .. } | InodePlace::Kept(_) => false,
     };
     if needs_item {
         let item =

@@ -85,6 +85,9 @@ fn recount(tx: &mut Transaction<'_>, id: InodeId, new: Option<&InodeRecord>) -> 
 /// Adds a file to the totals, or subtracts it. They wrap, so that they are right again when huge sparse files are gone.
 fn count(counters: &mut Counters, record: &InodeRecord, change: fn(u64, u64) -> u64) {
     match record.version() {
+        Some(version) if matches!(record.place, InodePlace::Kept(_)) => {
+            counters.file_bytes = change(counters.file_bytes, version.size);
+        }
         Some(version) if record.links() == 0 => counters.removed_bytes = change(counters.removed_bytes, version.size),
         Some(version) => {
             (counters.files, counters.file_bytes) =

@@ -36,7 +36,7 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
         InodePlace::Linked { first, .. } if record.directory().is_none() => above(view, first.directory),
         InodePlace::Root | InodePlace::Linked { .. } => above(view, id),
         InodePlace::Trash(key) => Ok(TRASH.referred(view, *key)?.marked),
-        InodePlace::Held(marked) => Ok(marked.clone()),
+        InodePlace::Held(marked) | InodePlace::Kept(marked) => Ok(marked.clone()),
     }
 }
 

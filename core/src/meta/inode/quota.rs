@@ -65,7 +65,8 @@ pub fn check_room(
 /// Fails with [`Refusal::TrashFull`] if an upload of `bytes` more bytes to these directories has to wait.
 pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
     for (directory, quota) in of_marked(view, marked)? {
-        check_stored(quota, QuotaUsage::read(view, directory)?, usage::charges(view, directory)?, bytes.into())?;
+        let charges = usage::charges(view, directory)?;
+        check_stored(quota, QuotaUsage::of(usage::of_tree(view, directory)?, charges), charges, bytes.into())?;
     }
     Ok(())
 }

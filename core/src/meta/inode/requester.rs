@@ -9,15 +9,18 @@ use crate::limit::JUDGED_LINKS_MAX;
 use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord};
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
-use crate::model::{EVERYONE, Principal, Right, Rights};
+use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
+/// The user of requests without a key. No certificate and no grant can have this name.
+pub const NOBODY: &str = "(anonymous)";
+
 /// The sender of a request, with its groups.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    /// The name in its certificate.
+    /// The name in its certificate, or the user of its access key.
     pub user: String,
     /// Its groups, without [`EVERYONE`]. They are not read for a privileged sender.
     pub groups: BTreeSet<String>,
@@ -34,14 +37,20 @@ impl Requester {
 
     /// Returns the caller of a log entry.
     pub fn of(tx: &Transaction<'_>) -> Result<Requester, StateError> {
-        Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)
+        Ok(Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)?.signed(tx.request.is_signed))
+    }
+
+    /// Adds the group [`ANONYMOUS`] if the request comes through a gateway, because its sender could leave out the key.
+    pub fn signed(mut self, is_signed: bool) -> Requester {
+        self.groups.extend(is_signed.then(|| ANONYMOUS.to_owned()));
+        self
     }
 
     /// Returns true if a grant to `principal` applies.
     pub fn is(&self, principal: &Principal) -> bool {
         match principal {
             Principal::User(user) => *user == self.user,
-            Principal::Group(group) => group == EVERYONE || self.groups.contains(group),
+            Principal::Group(group) => (group == EVERYONE && self.user != NOBODY) || self.groups.contains(group),
         }
     }
 

@@ -6,7 +6,9 @@
 use super::{inodes, trash};
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
-use crate::meta::record::{Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, TreeUsage};
+use crate::meta::record::{
+    Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories, TreeUsage,
+};
 use crate::meta::state::{
     CHARGES, EXCESS_TRASH, INODES, LINKS, QUOTAS, SUBDIRECTORIES, Transaction, USAGE, UsageChanges,
 };
@@ -79,7 +81,9 @@ pub fn handle_inode(
             InodePlace::Linked { first, .. } => {
                 tx.usage.add_below(first.directory, if is_new { usage } else { -usage })
             }
-            InodePlace::Held(marked) => tx.usage.charge(marked, if is_new { held } else { -held }),
+            InodePlace::Held(marked) | InodePlace::Kept(marked) => {
+                tx.usage.charge(marked, if is_new { held } else { -held })
+            }
             InodePlace::Trash(key) => trash::set_bytes(tx, *key, if is_new { file.stored_bytes() } else { 0 })?,
             InodePlace::Root => return Err(INODES.damaged(id).into()),
         }
@@ -115,6 +119,11 @@ fn handle_directory(
         tx.delete(USAGE, id);
     }
     Ok(())
+}
+
+/// Charges a row of a bucket like a held file without bytes (`files` is 1), or gives that back (-1).
+pub fn charge_row(tx: &mut Transaction<'_>, marked: &MarkedDirectories, files: i128) {
+    tx.usage.charge(marked, Charges { held: Amount { bytes: 0, files }, ..Charges::default() });
 }
 
 /// Records a name of a file other than its first one.

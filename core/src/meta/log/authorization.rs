@@ -1,7 +1,8 @@
 //! Says for each command what its caller needs. [`apply`](super::entry::apply) checks this before it runs the command.
 
-use super::command::{Command, Outcome};
+use super::command::{Command, Outcome, Proposal};
 use crate::meta::access::{Access, Permit};
+use crate::meta::cluster::request;
 use crate::meta::table::MetadataError;
 use crate::model::{FileTarget, Right};
 use crate::wire::metadata::ClaimOutcome;
@@ -26,6 +27,9 @@ impl Command {
             | Command::CheckedRevokeKey(_)
             | Command::RecordRevocations(_)
             | Command::TakeClaims(_)
+            | Command::ExpireObjects(_)
+            | Command::ImportKeySecret(_)
+            | Command::SetBucketLimit(_)
             | Command::AddUser(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),
@@ -51,7 +55,31 @@ impl Command {
             Command::SetClaim(request) => access.may_claim(request),
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
+            Command::AddAccessKey(add) => access.may_add_key(&add.record.info),
+            Command::RevokeAccessKey(revoke) => access.may_revoke_key(revoke),
+            Command::CreateBucket(create) => access.may_create_bucket(create),
+            Command::RemoveBucket(remove) => access.may_manage_bucket(remove.bucket),
+            Command::ChangeBucket(change) => access.may_manage_bucket(change.bucket),
+            Command::PutDirectory(put) => access.may_write_object(&put.key),
+            Command::DeleteObjects(delete) => access.may_delete_objects(delete),
+            Command::ChangeObject(change) => access.may_write_object(&change.key),
+            Command::CreateMultipart(create) => access.may_write_object(&create.key),
+            Command::CompleteMultipart(complete) => access.may_write_object(&complete.upload.key),
+            Command::AbortMultipart(abort) => access.may_write_object(&abort.upload.key),
         }
+    }
+}
+
+impl Proposal {
+    /// Checks that a caller may run the command now. Anybody can send requests without a key, and they must not fill the log.
+    ///
+    /// # Errors
+    /// The refusal that the log entry would get for lack of a right. A retry of an executed request needs none.
+    pub fn check(&self, access: &Access<'_>) -> Result<(), MetadataError> {
+        if self.request.map(|key| request::was_executed(access.view, key)).transpose()? == Some(true) {
+            return Ok(());
+        }
+        self.command.authorize(access).map(drop)
     }
 }
 

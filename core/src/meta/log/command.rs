@@ -8,12 +8,13 @@
 //! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
 use crate::id::{Incarnation, InodeId, SessionId};
-use crate::limit::{CLAIMED_FILES_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
+use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
-use crate::meta::access::{grant, lost_claim, user};
+use crate::meta::access::{bucket, bucket_setting, grant, key, lost_claim, user};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
+use crate::meta::cluster::access_key::{self, AddAccessKey};
 use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
@@ -24,8 +25,9 @@ use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
-use crate::meta::commit::{admission, change, resume, small_file, upload};
+use crate::meta::commit::{admission, change, multipart, resume, small_file, upload};
 use crate::meta::inode::reservation;
+use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::replica::receipt::RecordReceipts;
 use crate::meta::replica::surplus::UncountCopies;
@@ -34,15 +36,18 @@ use crate::meta::session::{claim, lifetime};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{attribute, deleted, directory, link, quota, removal, rename, replication};
+use crate::meta::upkeep::lifecycle::{self, ExpireObjects};
 use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
-    AbortUpload, AddUser, ChangeGrant, ChangeSettings, ChangedGrant, ChangedQuota, ChangedReplication, Commit,
-    CommitTarget, Committed, DeleteFile, DeleteFiles, DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo,
-    Home, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, OpenSession, Purge, Purged, RemoveDirectory,
-    RemoveUser, RequestKey, ReserveInodes, SetAttributes, SetClaim, SetMembership, SetNodeMode, SetQuota,
-    SetReplication,
+    AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
+    ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed,
+    CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
+    DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, Home, ImportKeySecret, KeySecret, ListEntry,
+    MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, Purge, Purged, PutDirectory,
+    RemoveBucket, RemoveDirectory, RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, SetAttributes,
+    SetBucketLimit, SetClaim, SetMembership, SetNodeMode, SetQuota, SetReplication, StoredObject,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -160,6 +165,20 @@ commands! {
     once       SetMembership   => Vec<String>,     user::set_membership;
     once       ChangeGrant     => ChangedGrant,    grant::change;
     repeatable TakeClaims      => (),              lost_claim::take;
+    once       AddAccessKey    => AccessKeyInfo,   key::add;
+    once       RevokeAccessKey => AccessKeyInfo,   key::revoke;
+    once       ImportKeySecret => (),              access_key::import;
+    once       SetBucketLimit  => (),              user::set_bucket_limit;
+    once       CreateBucket    => BucketInfo,      bucket::create;
+    once       RemoveBucket    => (),              bucket::remove;
+    once       ChangeBucket    => ChangedGrants,   bucket_setting::change;
+    once       PutDirectory    => StoredObject,    object::change::put_directory;
+    once       DeleteObjects   => Vec<DeletionResult>, object::deletion::delete_listed;
+    once       ChangeObject    => Option<ObjectVersion>, object::change::change;
+    once       CreateMultipart => MultipartId,     multipart::create;
+    once       CompleteMultipart => StoredObject,  multipart::complete;
+    once       AbortMultipart  => (),              multipart::abort;
+    repeatable ExpireObjects   => (),              lifecycle::expire;
 }
 
 /// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
@@ -170,8 +189,10 @@ pub struct Tick;
 impl Command {
     /// Removes what backups must not contain.
     pub fn hide_secrets(&mut self) {
-        if let Command::Initialise(Initialise { secret, .. }) = self {
-            *secret = TokenSecret::HIDDEN;
+        match self {
+            Command::Initialise(Initialise { secret, .. }) => *secret = TokenSecret::HIDDEN,
+            Command::ImportKeySecret(ImportKeySecret { secret }) => *secret = KeySecret::HIDDEN,
+            _ => {}
         }
     }
 
@@ -189,6 +210,10 @@ impl Command {
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
+            Command::DeleteObjects(DeleteObjects { objects, .. }) => objects.len(),
+            Command::CompleteMultipart(CompleteMultipart { parts, .. }) => parts.len(),
+            Command::AbortMultipart(_) | Command::RemoveBucket(_) => FREED_PARTS_PER_ENTRY_MAX,
+            Command::ExpireObjects(ExpireObjects { versions, uploads, .. }) => versions.len() + uploads.len(),
             _ => 1,
         };
         changes.max(1)
@@ -216,6 +241,8 @@ impl fmt::Display for Command {
                 CommitTarget::Path(path, _) => write!(f, "commit {size} bytes to {:?} ({mode:?})", path.to_string()),
                 CommitTarget::Inode(inode) => write!(f, "commit {size} bytes to inode {inode} ({mode:?})"),
                 CommitTarget::Nameless(..) => write!(f, "commit {size} bytes without a name"),
+                CommitTarget::Object(new) => write!(f, "commit {size} bytes to the object {}", new.key),
+                CommitTarget::Part(new) => write!(f, "commit {size} bytes to part {} of {}", new.number, new.upload),
             },
             Command::OpenSession(OpenSession { label }) => write!(f, "open a session for {label:?}"),
             Command::EndSession(EndSession { session }) => write!(f, "end session {session}"),
@@ -239,6 +266,33 @@ impl fmt::Display for Command {
             }
             Command::ChangeGrant(ChangeGrant { directory, principal, added, removed }) => {
                 write!(f, "change the grant of {principal} on {directory}: add {added}, remove {removed}")
+            }
+            Command::AddAccessKey(AddAccessKey { record }) => {
+                write!(f, "add the access key {} of {:?}", record.info.id, record.info.user)
+            }
+            Command::RevokeAccessKey(RevokeAccessKey { id }) => write!(f, "revoke the access key {id}"),
+            Command::ImportKeySecret(_) => write!(f, "import the secret of the access keys"),
+            Command::SetBucketLimit(SetBucketLimit { user, buckets }) => write!(f, "allow {user:?} {buckets} buckets"),
+            Command::CreateBucket(CreateBucket { name, .. }) => write!(f, "create the bucket {name}"),
+            Command::RemoveBucket(RemoveBucket { bucket, .. }) => write!(f, "remove the bucket #{bucket}"),
+            Command::ChangeBucket(ChangeBucket { bucket, change }) => {
+                write!(f, "change the {change} of the bucket #{bucket}")
+            }
+            Command::PutDirectory(PutDirectory { key, .. }) => write!(f, "put the object {key}"),
+            Command::DeleteObjects(DeleteObjects { objects, .. }) => match &objects[..] {
+                [only] => write!(f, "delete the object {} (version: {:?})", only.key, only.version),
+                _ => write!(f, "delete {} objects", objects.len()),
+            },
+            Command::ChangeObject(ChangeObject { key, version, change }) => {
+                write!(f, "change the object {key} (version: {version:?}) to {change:?}")
+            }
+            Command::CreateMultipart(CreateMultipart { key, .. }) => write!(f, "start a multipart upload for {key}"),
+            Command::CompleteMultipart(CompleteMultipart { upload, parts, .. }) => {
+                write!(f, "complete {upload} with {} parts", parts.len())
+            }
+            Command::AbortMultipart(AbortMultipart { upload }) => write!(f, "abort {upload}"),
+            Command::ExpireObjects(ExpireObjects { bucket, versions, uploads, .. }) => {
+                write!(f, "expire {} versions and {} uploads in the bucket #{bucket}", versions.len(), uploads.len())
             }
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),

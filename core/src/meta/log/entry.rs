@@ -4,7 +4,7 @@ use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
 use crate::encoding;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
-use crate::meta::access::Access;
+use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
 use crate::meta::cluster::{history, request};
 use crate::meta::commit::upload::CreateUpload;
@@ -71,6 +71,7 @@ impl Entry {
                 *random = 0;
             }
             Command::PlaceGroup(PlaceGroup { nodes, .. }) => nodes.clear(),
+            Command::AddAccessKey(add) => (add.record.info.salt, add.record.encrypted) = Default::default(),
             _ => {}
         }
         Digest::of(&encoding::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
@@ -82,7 +83,8 @@ impl Entry {
         if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !CLUSTER.contains(&tx.state, ())? {
             return Err(Refusal::Unavailable.into());
         }
-        tx.request.user = self.caller.name().to_owned();
+        tx.request.user = access::user_of(&tx.state, &self.caller)?;
+        tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();
         // A retry gets its result without this check: the change was allowed when it was made.
         let run = |tx: &mut Transaction<'_>| -> Result<Outcome, MetadataError> {

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct UserRecord {
     /// At most [`USER_GROUPS_MAX`](crate::limit::USER_GROUPS_MAX) groups.
     pub groups: BTreeSet<String>,
+    /// The number of buckets that the user may own.
+    pub buckets_max: u32,
 }
 
 /// The grants on one directory, at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX). Each has a right. The
@@ -52,6 +54,8 @@ pub enum Resource {
     LargeResultBytes,
     /// The bytes that its changes in place keep for readers.
     DisplacedBytes,
+    /// Buckets.
+    Buckets,
 }
 
 impl Key for Resource {
@@ -60,8 +64,10 @@ impl Key for Resource {
     }
 
     fn read(key: &mut &[u8]) -> Option<Resource> {
-        use Resource::{DisplacedBytes, InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes};
-        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes]
+        use Resource::{
+            Buckets, DisplacedBytes, InodeReservations, LargeResultBytes, Locks, Sessions, UnreportedBytes,
+        };
+        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes, Buckets]
             .get(u32::read(key)? as usize)
             .copied()
     }

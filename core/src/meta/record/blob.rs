@@ -78,6 +78,8 @@ pub struct UploadRecord {
     pub size_hint: Option<u64>,
     /// The modification time of the source file; absent if the upload cannot be resumed.
     pub source_time: Option<FileTime>,
+    /// True if a gateway has opened the upload. It then lasts for one request of an S3 client.
+    pub is_signed: bool,
     /// The marked directories that were above the target when the upload was opened.
     pub marked: MarkedDirectories,
     /// What the upload has charged to these directories and to its user.

@@ -3,7 +3,7 @@
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, Role, StoreId};
 use crate::location::Location;
-use crate::model::{CopyReason, NodeMode};
+use crate::model::{CopyReason, NodeMode, Signer};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,13 @@ pub enum Caller {
     Client(String),
     /// The administrator with this name in its certificate.
     Admin(String),
+    /// A gateway, for the user of an access key or for nobody.
+    Signed {
+        /// The name of the gateway, for tokens.
+        gateway: String,
+        /// Whose rights the request has.
+        signer: Signer,
+    },
 }
 
 impl Caller {
@@ -115,14 +122,14 @@ impl Caller {
             Role::Client => Caller::Client(name.to_owned()),
             Role::Admin => Caller::Admin(name.to_owned()),
             Role::Metadata => Caller::Admin(format!("{role}/{name}")),
-            Role::Storage => Caller::Client(format!("{role}/{name}")),
+            Role::Storage | Role::Gateway => Caller::Client(format!("{role}/{name}")),
         }
     }
 
     /// Returns true if the caller passes every check of rights.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
-        !matches!(self, Caller::Client(_))
+        matches!(self, Caller::Cluster | Caller::Admin(_))
     }
 
     /// Returns the name of the caller, for tokens and events.
@@ -130,13 +137,16 @@ impl Caller {
     pub fn name(&self) -> &str {
         match self {
             Caller::Cluster => "the cluster",
-            Caller::Client(name) | Caller::Admin(name) => name,
+            Caller::Client(name) | Caller::Admin(name) | Caller::Signed { gateway: name, .. } => name,
         }
     }
 }
 
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        match self {
+            Caller::Signed { signer, .. } => signer.fmt(f),
+            _ => f.write_str(self.name()),
+        }
     }
 }

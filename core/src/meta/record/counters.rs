@@ -25,12 +25,14 @@ pub struct Counters {
     pub sessions: u64,
     /// Number of files with a name. One with several names counts once.
     pub files: u64,
-    /// Total size of these files in bytes, without replication.
+    /// Total size of these files, and of older versions and parts in buckets, in bytes and without replication.
     pub file_bytes: u64,
     /// Number of chunks in all groups that were reported as durable.
     pub chunks: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
+    /// Number of buckets with versioning. While there is none, nothing has to look for a bucket above a file.
+    pub versioned_buckets: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
     /// Number of entries in the revocation list.
@@ -107,6 +109,7 @@ impl Default for Counters {
             file_bytes: 0,
             chunks: 0,
             open_uploads: 0,
+            versioned_buckets: 0,
             storage_nodes: 0,
             revocations: 0,
             domains: [0; 3],

@@ -40,6 +40,8 @@ pub enum InodePlace {
     Trash(TrashKey),
     /// Its item of the trash has expired, but a session claims it. It belongs to the marked directories of that item.
     Held(MarkedDirectories),
+    /// It is an older version of an object, or a part of a multipart upload. It belongs to these marked directories.
+    Kept(MarkedDirectories),
 }
 
 /// A name in a directory.
@@ -127,7 +129,7 @@ impl InodeRecord {
         match self.place {
             InodePlace::Root => 1,
             InodePlace::Linked { count, .. } => count,
-            InodePlace::Trash(_) | InodePlace::Held(_) => 0,
+            InodePlace::Trash(_) | InodePlace::Held(_) | InodePlace::Kept(_) => 0,
         }
     }
 

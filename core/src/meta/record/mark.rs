@@ -1,4 +1,5 @@
-//! Marks. A directory with grants or a quota is *marked*: it is a boundary for rights and usage, and never disappears by itself.
+//! Marks. A bucket, or a directory with grants or a quota, is *marked*: it is a boundary for rights and usage, and never
+//! disappears by itself.
 
 use crate::id::InodeId;
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,8 @@ pub struct Marks {
     pub has_grants: bool,
     /// True if it has a quota.
     pub has_quota: bool,
+    /// True if it is a bucket.
+    pub is_bucket: bool,
 }
 
 /// The marked directories above a place in the tree, nearest first.

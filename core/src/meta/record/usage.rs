@@ -41,7 +41,8 @@ pub struct Amount {
 pub struct Charges {
     /// The reservations of open uploads.
     pub reserved: Amount,
-    /// Files without a name that only a session keeps. They count as used.
+    /// Files without a name that only a session keeps, and the older versions, delete markers, multipart uploads and parts in
+    /// buckets. They count as used.
     pub held: Amount,
     /// The items of the trash that can be purged.
     pub trash: Amount,

@@ -3,11 +3,11 @@
 //! A version is one whole blob, or a set of extents. Edits in place, appends and merges change the extents, and the file keeps the
 //! version. Only a commit that replaces all bytes makes a new one.
 
-use super::TrashKey;
+use super::{ObjectRecord, TrashKey};
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::model::FileAttributes;
 use crate::quorum::Redundancy;
-use crate::time::FileTime;
+use crate::time::{ClusterTime, FileTime};
 use crate::unit::ChunkSize;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,8 @@ pub struct VersionRecord {
     pub commit: CommitNumber,
     /// When that change was made, by the clock of its caller.
     pub committed_at: FileTime,
+    /// The same in cluster time.
+    pub stored_at: ClusterTime,
     /// The name of that caller.
     pub user: String,
     /// The size in bytes.
@@ -37,6 +39,8 @@ pub struct VersionRecord {
     pub chunk_size: ChunkSize,
     /// Where the bytes are.
     pub layout: VersionLayout,
+    /// What it has as an object, if anything.
+    pub object: Option<Box<ObjectRecord>>,
 }
 
 /// Where the bytes of a version are.

@@ -5,18 +5,17 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
-    BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters, DirectoryGrants, EntryTarget,
-    ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant, InodeRecord, InodeReservation, NodeRecord,
-    OldVersion, ReceiptRecord, RequestRecord, Resource, SessionRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord,
-    UserRecord,
+    AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
+    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant, InodeRecord,
+    InodeReservation, KeptVersion, MultipartRecord, NodeRecord, OldVersion, ReceiptRecord, RequestRecord, Resource,
+    SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
-use crate::model::{Event, Principal, Quota, Revoked, Rights};
+use crate::model::{BucketInfo, Event, MultipartId, PartInfo, Principal, Quota, Revoked, Rights};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
 use crate::time::ClusterTime;
-use crate::token::TokenSecret;
 use std::cmp::Reverse;
 
 /// The first byte of all keys of the state is lower than this.
@@ -63,8 +62,8 @@ tables! {
     0x01 CLUSTER: Table<(), ClusterRecord> => Cluster;
     /// Cluster time, the next ids, and totals.
     0x02 COUNTERS: Table<(), Counters> => Counters;
-    /// The secret from which the keys of storage nodes are derived. Backups do not contain it.
-    0x03 TOKEN_SECRET: Table<(), TokenSecret> => TokenSecret;
+    /// The secrets of the cluster. Backups do not contain them.
+    0x03 SECRETS: Table<(), SecretRecord> => Secrets;
     /// Where each queue begins and ends, by the number of its table.
     0x04 QUEUE_BOUNDS: Table<u32, QueueBounds> => QueueBounds;
     /// The storage nodes that have ever registered.
@@ -164,6 +163,29 @@ tables! {
     0x63 GRANTED_BY: Table<(Principal, String, InodeId), Rights> => GrantedBy;
     /// How much each user has of each resource, unless that is zero.
     0x64 ALLOTMENTS: Table<(String, Resource), u64> => Allotment;
+    /// The access keys, by their ids.
+    0x65 ACCESS_KEYS: Table<String, AccessKeyRecord> => AccessKey;
+    /// The same keys, by user.
+    0x66 USER_KEYS: Table<(String, String), ()> => UserKey;
+
+    /// The buckets, by their directories.
+    0x70 BUCKETS: Table<InodeId, BucketInfo> => Bucket;
+    /// The same buckets, by owner and name. Each is also listed under the empty owner.
+    0x71 OWNED_BUCKETS: Table<(String, String), InodeId> => OwnedBucket;
+    /// The settings of the buckets that have any.
+    0x72 BUCKET_SETTINGS: Table<InodeId, SettingsRecord> => BucketSettings;
+    /// The older versions and the delete markers: by bucket, key, and the commit that created them, latest first.
+    0x73 KEPT_VERSIONS: Table<(InodeId, NameBytes, Reverse<CommitNumber>), KeptVersion> => KeptVersion;
+    /// Which of these is the null version of its key.
+    0x74 NULL_VERSIONS: Table<(InodeId, NameBytes), CommitNumber> => NullVersion;
+    /// The open multipart uploads, by bucket and key.
+    0x75 MULTIPARTS: Table<(InodeId, NameBytes, MultipartId), MultipartRecord> => Multipart;
+    /// The files that are the parts of these uploads, by their numbers.
+    0x76 PARTS: Table<(MultipartId, u32), InodeId> => Part;
+    /// The multipart uploads that have ended, and still have parts.
+    0x77 ENDED_MULTIPARTS: Queue<MultipartId> => EndedMultipart;
+    /// The parts from which a version was made, by the commit that created it.
+    0x78 VERSION_PARTS: Table<(CommitNumber, u32), PartInfo> => VersionPart;
 }
 
 macro_rules! versions {
@@ -176,35 +198,44 @@ macro_rules! versions {
 
 // Records that check their fields, or read older versions, have their version next to that code.
 versions! {
+    AccessKeyRecord: 1;
     BlobShare: 1;
+    BucketInfo: 1;
     ChangeRecord: 2;
     ChargeRecord: 1;
     ClusterRecord: 1;
     ClusterTime: 1;
-    Counters: 3;
+    CommitNumber: 1;
+    Counters: 4;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
     IndexedGrant: 1;
-    InodeRecord: 2;
+    InodeId: 1;
+    InodeRecord: 3;
     InodeReservation: 2;
     FreedBlob: 1;
+    KeptVersion: 1;
     LogPosition: 1;
+    MultipartId: 1;
+    MultipartRecord: 1;
     NodeRecord: 1;
-    OldVersion: 1;
+    OldVersion: 2;
+    PartInfo: 1;
     Quota: 1;
     ReceiptRecord: 1;
     RequestId: 1;
     RequestRecord: 2;
     Revoked: 1;
     Rights: 1;
+    SecretRecord: 2;
     SessionRecord: 2;
-    TokenSecret: 1;
+    SettingsRecord: 1;
     TrashKey: 1;
     TrashRecord: 2;
     TreeUsage: 1;
     UploadRecord: 2;
-    UserRecord: 1;
+    UserRecord: 2;
     u64: 1;
 }

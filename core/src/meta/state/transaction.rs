@@ -29,6 +29,8 @@ pub struct RequestOrigin {
     pub user: String,
     /// True if the caller is an administrator, or the cluster itself.
     pub is_privileged: bool,
+    /// True if the request comes through a gateway.
+    pub is_signed: bool,
     /// The time by the clock of the caller.
     pub time: FileTime,
     /// What the trash records for removals.

@@ -1,5 +1,6 @@
 //! Errors of the metadata state machine.
 
+use crate::model::BucketRefusal;
 use crate::refusal::Refusal;
 
 /// Error of a request to the metadata state machine.
@@ -34,6 +35,12 @@ pub struct DamagedRecord {
     pub table: &'static str,
     /// The key of the damaged record.
     pub key: Vec<u8>,
+}
+
+impl From<BucketRefusal> for MetadataError {
+    fn from(refusal: BucketRefusal) -> MetadataError {
+        Refusal::Bucket(refusal).into()
+    }
 }
 
 impl From<DamagedRecord> for MetadataError {

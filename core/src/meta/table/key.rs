@@ -1,7 +1,7 @@
 //! The parts of keys. Encoded keys have the same order as their values.
 
 use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
-use crate::model::Revoked;
+use crate::model::{MultipartId, Revoked};
 use crate::name::NameBytes;
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
@@ -108,7 +108,7 @@ macro_rules! ids {
 }
 
 ids!(BlobNumber(u64), InodeId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(u64), GroupIndex(u32));
-ids!(CommitNumber(u64), RequestId(u128), SessionId(u64), UploadNonce(u128));
+ids!(CommitNumber(u64), MultipartId(u64), RequestId(u128), SessionId(u64), UploadNonce(u128));
 
 stored_as! {
     u32: u64, |number| (*number).into(), |number| number.try_into().ok();

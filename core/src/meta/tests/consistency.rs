@@ -1,6 +1,7 @@
 //! Checks that all tables and counters of a state agree with each other. It reads only the decoded rows.
 
 mod access;
+mod object;
 mod usage;
 mod version;
 
@@ -46,6 +47,7 @@ struct Tables {
     sums: usage::Sums,
     quotas: BTreeMap<InodeId, Quota>,
     first_trash: BTreeMap<InodeId, u64>,
+    objects: object::ObjectRows,
 }
 
 /// Panics unless the state is consistent.
@@ -57,6 +59,7 @@ pub fn check(state: &Memory) {
     tables.check_versions();
     tables.check_blobs();
     tables.check_totals();
+    tables.check_objects();
     tables.check_usage();
     tables.check_sessions();
     access::check(state);
@@ -118,7 +121,7 @@ impl Tables {
                     all.sums.unreported.extend([(user, bytes)])
                 }
                 StateRecord::RequestOrder(number, request) => all.request_order.push((number, request)),
-                _ => {}
+                other => all.objects.add(other),
             }
         }
         all
@@ -252,14 +255,18 @@ impl Tables {
     }
 
     fn check_totals(&self) {
-        let sizes = |has_name: bool| {
-            let files = self.inodes.values().filter(move |record| (record.links() > 0) == has_name);
+        let sizes = |is_counted: fn(&InodePlace) -> bool| {
+            let files = self.inodes.values().filter(move |record| is_counted(&record.place));
             files.filter_map(|record| Some(record.version()?.size))
         };
-        let counters = &self.counters;
-        assert_eq!((counters.files, counters.file_bytes), (sizes(true).count() as u64, sizes(true).sum()));
-        let old = self.old_versions.values().map(|old| old.version.size);
-        assert_eq!(counters.removed_bytes, sizes(false).chain(old).sum::<u64>());
+        let (counters, old) = (&self.counters, self.old_versions.values().map(|old| old.version.size));
+        let removed = sizes(|place| matches!(place, InodePlace::Trash(_) | InodePlace::Held(_)));
+        assert_eq!(counters.files, sizes(|place| matches!(place, InodePlace::Linked { .. })).count() as u64);
+        assert_eq!(
+            counters.file_bytes,
+            sizes(|it| matches!(it, InodePlace::Linked { .. } | InodePlace::Kept(_))).sum::<u64>()
+        );
+        assert_eq!(counters.removed_bytes, removed.chain(old).sum::<u64>());
         assert_eq!(counters.freed_bytes, self.freed.values().map(|freed| freed.bytes).sum::<u64>());
         assert_eq!(counters.chunks, self.chunks);
         assert_eq!(counters.open_uploads, self.uploads.len() as u64);

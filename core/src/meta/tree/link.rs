@@ -4,7 +4,7 @@ use super::path::NameLookup;
 use super::{deleted, entries, path, removal};
 use crate::limit::LINKS_MAX;
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{description, hold, inodes, mark, trash, usage};
+use crate::meta::inode::{bucket, description, hold, inodes, mark, trash, usage};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, Link, Retention, TrashItem, TrashKey};
 use crate::meta::state::{REMOVED, TRASH, Transaction};
 use crate::meta::table::{MetadataError, StateError};
@@ -47,6 +47,10 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         NameLookup::BelowFile => return Err(Refusal::NameConflict.into()),
     }
     let link = entries::add(tx, path, target, None)?;
+    bucket::check_unsealed(tx, &record)?;
+    if directory.is_none() {
+        bucket::check_open(tx, link.directory)?;
+    }
     // Other removed names of the file stay in the trash, so that they can be restored too.
     let restored = match record.place {
         InodePlace::Trash(key) if directory.is_some() => Some(key),

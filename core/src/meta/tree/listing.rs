@@ -24,18 +24,11 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
         return Ok(page);
     }
     let mut room = PageBudget::new(request.limit);
-    let mut walk = TreeWalk::start(view, request)?;
-    let mut first = match prefix.strip_suffix(b"/").filter(|_| request.after.is_none()) {
-        Some(path) => path::directory_at(view, InodeId::ROOT, prefix)?
-            .map(|root| entry_at(view, &path.into(), root))
-            .transpose()?,
-        None => None,
-    }
-    .filter(is_listed);
-    while let Some(entry) = first.take().map_or_else(|| walk.next(), |first| Ok(Some(first)))? {
-        let name = entry.text();
-        if !name.starts_with(prefix) {
-            break;
+    let mut walk = TreeWalk::start(view, InodeId::ROOT, prefix, request.after.as_deref())?;
+    while let Some((name, id)) = walk.next()? {
+        let entry = entry_at(view, &name, id)?;
+        if matches!(entry, ListEntry::Directory(DirectoryInfo { is_kept: false, .. })) {
+            continue;
         }
         if !room.take(entry.bytes()) {
             page.more = true;
@@ -52,14 +45,12 @@ pub fn entry_at(view: &dyn StateReader, name: &NameBytes, id: InodeId) -> Result
     Ok(description::entry(id, name, inodes::referred(view, id)?))
 }
 
-fn is_listed(entry: &ListEntry) -> bool {
-    !matches!(entry, ListEntry::Directory(DirectoryInfo { is_kept: false, .. }))
-}
-
 /// The position of a file listing in its depth-first walk of the directory tree.
-struct TreeWalk<'v, 'p> {
+pub struct TreeWalk<'v, 'p> {
     view: &'v dyn StateReader,
     prefix: &'p [u8],
+    /// The directory whose path is the prefix, until it is returned.
+    first: Option<InodeId>,
     /// The directories from the root to the current one.
     frames: Vec<OpenDirectory>,
     /// The path of the current directory, with a slash at the end; empty for the root.
@@ -73,12 +64,18 @@ struct OpenDirectory {
 }
 
 impl<'v, 'p> TreeWalk<'v, 'p> {
-    /// Starts a walk just before the first file of the requested page.
-    fn start(view: &'v dyn StateReader, request: &'p ListFiles) -> Result<TreeWalk<'v, 'p>, StateError> {
-        let mut walk = TreeWalk { view, prefix: &request.prefix, frames: Vec::new(), path: Vec::new() };
-        let after = request.after.as_deref().filter(|after| *after >= &request.prefix[..]);
-        let mut rest = after.unwrap_or(&request.prefix);
-        let mut directory = InodeId::ROOT;
+    /// Starts a walk through the names below `root` that begin with `prefix` and come after `after`.
+    pub fn start(
+        view: &'v dyn StateReader,
+        root: InodeId,
+        prefix: &'p [u8],
+        after: Option<&[u8]>,
+    ) -> Result<TreeWalk<'v, 'p>, StateError> {
+        let after = after.filter(|after| *after >= prefix);
+        let first =
+            if after.is_none() && prefix.ends_with(b"/") { path::directory_at(view, root, prefix)? } else { None };
+        let mut walk = TreeWalk { view, prefix, first, frames: Vec::new(), path: Vec::new() };
+        let (mut directory, mut rest) = (root, after.unwrap_or(prefix));
         // Enters the directories in the path of the first name, as far as they exist. The walk later continues in each
         // of them after the entered subdirectory.
         while let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
@@ -98,10 +95,11 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         self.frames.push(OpenDirectory { entries, path_bytes: self.path.len() });
     }
 
-    /// Returns the next file, or the next directory that a user has created. Returns `None` at the end of the tree, or
-    /// at a directory whose path does not start with the requested prefix, because no later name has the prefix. The
-    /// caller checks the prefix of files.
-    fn next(&mut self) -> Result<Option<ListEntry>, StateError> {
+    /// Returns the name and the id of the next file or directory. The name of a directory ends with a slash.
+    pub fn next(&mut self) -> Result<Option<(NameBytes, InodeId)>, StateError> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some((self.prefix.into(), first)));
+        }
         while let Some(frame) = self.frames.last_mut() {
             self.path.truncate(frame.path_bytes);
             let Some(((parent, component), target)) = frame.entries.next(self.view)? else {
@@ -113,19 +111,16 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
                 // Two directories contain each other. Without this check the walk would not end.
                 return Err(ENTRIES.damaged((parent, component)).into());
             }
-            let inner = match target {
-                EntryTarget::File(file) => return entry_at(self.view, &self.path.clone().into(), file).map(Some),
-                EntryTarget::Directory(inner) => inner,
-            };
             if !self.path.starts_with(self.prefix) {
-                return Ok(None);
+                // No later name has the prefix.
+                self.frames.clear();
+                break;
             }
-            frame.entries.drop_batch();
-            self.enter(inner, Bound::Included(NameBytes::default()));
-            let found = entry_at(self.view, &self.path.clone().into(), inner)?;
-            if is_listed(&found) {
-                return Ok(Some(found));
+            if let EntryTarget::Directory(inner) = target {
+                frame.entries.drop_batch();
+                self.enter(inner, Bound::Included(NameBytes::default()));
             }
+            return Ok(Some((self.path.clone().into(), target.inode())));
         }
         Ok(None)
     }

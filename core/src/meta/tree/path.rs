@@ -59,6 +59,17 @@ pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &[u8]) -> Resu
     Ok(Some(directory))
 }
 
+/// Returns the last directory above a name that exists.
+pub fn last_directory(view: &dyn StateReader, path: &FilePath) -> Result<InodeId, StateError> {
+    let (mut components, mut directory) = (path.name.components(), path.start);
+    components.next_back();
+    for component in components {
+        let Some(inner) = directory_in(view, directory, component)? else { break };
+        directory = inner;
+    }
+    Ok(directory)
+}
+
 /// Fails unless `start` is a directory in the tree.
 pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), MetadataError> {
     let is_in_tree = |record: InodeRecord| record.directory().is_some() && record.links() > 0;

@@ -1,13 +1,14 @@
-//! Removes names. Each goes to the trash, and the last name of an inode takes the inode with it.
+//! Removes names. Each goes to the trash, and the last name of an inode takes the inode with it. In a bucket with versioning, the
+//! file becomes an older version instead, whichever request removes its name.
 
-use super::{entries, path};
+use super::{entries, path, versioning};
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
-use crate::meta::inode::{description, inodes, mark, trash, usage};
+use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
 use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
-use crate::model::{DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
+use crate::model::{BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 
@@ -36,7 +37,8 @@ pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<
     request.files.iter().map(delete).collect()
 }
 
-/// Moves a name to the trash, and returns its inode afterwards. A directory must be empty.
+/// Removes a name, and returns its inode afterwards. A directory must be empty. A bucket with versioning keeps the file, and
+/// gets a delete marker unless another file takes the name.
 pub fn unlink(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -44,10 +46,38 @@ pub fn unlink(
     reason: RemovalReason,
     parents: Parents,
 ) -> Result<InodeRecord, MetadataError> {
-    let (id, mut record) = (target.inode(), inodes::referred(&tx.state, target.inode())?);
-    if record.directory().is_some_and(|state| state.entries > 0) {
-        return Err(Refusal::DirectoryNotEmpty.into());
+    let (id, record) = (target.inode(), inodes::referred(&tx.state, target.inode())?);
+    let bucket = if record.version().is_some() { bucket::versioned_above(tx, link.directory)? } else { None };
+    let Some(bucket) = bucket else { return discard(tx, link, (target, record), reason, parents) };
+    let key = versioning::key_of(&bucket, &description::whole_name(&tx.state, link)?, record.attributes.file_type);
+    let marked = mark::above(&tx.state, link.directory)?;
+    let record = match &key {
+        Some(key) if versioning::keeps(&bucket, &record) => {
+            entries::remove(tx, link, target, parents)?;
+            versioning::keep(tx, key, (id, record), marked.clone())?
+        }
+        _ => discard(tx, link, (target, record), reason, parents)?,
+    };
+    if let (Some(key), RemovalReason::Deleted) = (key, reason) {
+        versioning::add_marker(tx, &bucket, &key, marked)?;
     }
+    Ok(record)
+}
+
+/// Moves a name to the trash, and returns its inode afterwards. The caller has checked that no lock protects it.
+pub fn discard(
+    tx: &mut Transaction<'_>,
+    link: &Link,
+    (target, mut record): (EntryTarget, InodeRecord),
+    reason: RemovalReason,
+    parents: Parents,
+) -> Result<InodeRecord, MetadataError> {
+    match record.directory() {
+        Some(state) if state.marks.is_bucket => return Err(BucketRefusal::IsBucket.into()),
+        Some(state) if state.entries > 0 => return Err(Refusal::DirectoryNotEmpty.into()),
+        _ => versioning::forget_version(&mut record),
+    }
+    let id = target.inode();
     let origin =
         TrashOrigin { name: description::whole_name(&tx.state, link)?, reason, operation: tx.request.operation };
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);

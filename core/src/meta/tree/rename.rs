@@ -3,11 +3,11 @@
 use super::path::NameLookup;
 use super::{entries, path, removal};
 use crate::id::InodeId;
-use crate::meta::inode::{description, inodes, mark, usage};
+use crate::meta::inode::{bucket, description, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
-use crate::model::{ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason};
+use crate::model::{BucketRefusal, ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason};
 use crate::refusal::Refusal;
 use std::mem::discriminant;
 
@@ -73,7 +73,11 @@ fn relink(
 ) -> Result<InodeRecord, MetadataError> {
     let id = target.inode();
     let mut record = inodes::referred(&tx.state, id)?;
+    if record.directory().is_some_and(|state| state.marks.is_bucket) {
+        return Err(BucketRefusal::IsBucket.into());
+    }
     let new = entries::add(tx, to, target, record.directory())?;
+    [old.directory, new.directory].into_iter().try_for_each(|directory| bucket::check_open(tx, directory))?;
     match &mut record.place {
         InodePlace::Linked { first, .. } if first == old => *first = new,
         _ => {

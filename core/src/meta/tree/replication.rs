@@ -9,7 +9,7 @@ use crate::meta::blob::uses;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
 use crate::meta::inode::need::BlobUser;
-use crate::meta::inode::{description, inodes};
+use crate::meta::inode::{description, inodes, retention};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
@@ -63,6 +63,9 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Changed
     let directory = path::nearest_directory(&tx.state, &request.target, id, &record)?;
     let before = of_inode(&tx.state, id, &record)?.copies;
     let asked = Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
+    if asked.copies() < before {
+        retention::check_unlocked(tx, &record, false)?;
+    }
     match &mut record.body {
         InodeBody::File(_, redundancy) => *redundancy = asked,
         InodeBody::Directory(state) => {

@@ -25,13 +25,11 @@ use crate::limit::{
 };
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
-use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
+use crate::meta::commit::{multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{extent_removal, hold, inodes, trash, version};
-use crate::meta::record::{
-    InodePlace, InodeRecord, OldVersion, OpenBlob, Retention, TrashItem, TrashKey, UploadRecord,
-};
+use crate::meta::record::{InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord};
 use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::deleted;
@@ -64,10 +62,11 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     tx.usage.allowance = QuotaAllowance::Unlimited;
     let is_forgotten = freed::forget_deleted(tx, command.deleted_before)?;
     let is_closed = close_expired_uploads(tx, command)?;
+    let is_discarded = multipart::free_ended(tx)?;
     let is_purged = deleted::purge_excess(tx)?;
     let is_expired = expire_trash(tx, command.is_short)?;
     let is_cleared = freed::delete_groups(tx)?;
-    Ok(is_forgotten || is_closed || is_purged || is_expired || is_cleared)
+    Ok(is_forgotten || is_closed || is_discarded || is_purged || is_expired || is_cleared)
 }
 
 /// Returns true if [`ReclaimSpace`] has something to do at the cluster time `now`.
@@ -95,7 +94,7 @@ pub fn expired_uploads(
     let uploads = UPLOADS.range(..).after_key(after).rows(view, UPLOADS_CHECKED_AT_ONCE)?;
     let (mut expired, mut last) = (Vec::new(), None);
     for &(nonce, UploadRecord { blob, .. }) in &uploads {
-        if has_expired(&upload::read(view, blob)?.open, now, expiry) {
+        if has_expired(&upload::read(view, blob)?, now, expiry) {
             expired.push(nonce);
         }
         last = Some(nonce);
@@ -109,8 +108,10 @@ fn upload_expiry(view: &dyn StateReader, is_short: bool) -> Result<Duration, Sta
     Ok(if is_short { expiry.min(Duration::from_millis(UPLOAD_EXPIRY_MIN_MS)) } else { expiry })
 }
 
-fn has_expired(open: &OpenBlob, now: ClusterTime, expiry: Duration) -> bool {
-    now.since(open.progress) >= expiry
+/// If a gateway is killed, nobody resumes or aborts its uploads. So they do not keep their part of a quota for long.
+fn has_expired(records: &UploadRecords, now: ClusterTime, expiry: Duration) -> bool {
+    let idle = now.since(records.open.progress);
+    idle >= expiry || records.upload.is_signed && idle >= Duration::from_millis(UPLOAD_EXPIRY_MIN_MS)
 }
 
 /// Closes uploads that have expired. Others are left out, because they have made progress since they were listed.
@@ -119,10 +120,10 @@ fn close_expired_uploads(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Re
     let mut is_closed = false;
     for nonce in &command.expired_uploads {
         let Some(UploadRecord { blob: number, .. }) = tx.get(UPLOADS, *nonce)? else { continue };
-        let UploadRecords { blob, open, .. } = upload::read(&tx.state, number)?;
-        if has_expired(&open, tx.counters.time, expiry) {
+        let records = upload::read(&tx.state, number)?;
+        if has_expired(&records, tx.counters.time, expiry) {
             upload::close(tx, *nonce)?;
-            freed::free(tx, freed::uploaded_so_far(number, &blob, &open))?;
+            freed::free(tx, freed::uploaded_so_far(number, &records.blob, &records.open))?;
             is_closed = true;
         }
     }

@@ -13,9 +13,9 @@ use crate::meta::cluster::{event, query};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::inode::{reservation, usage};
-use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, UploadRecord};
+use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord};
 use crate::meta::session::lifetime;
-use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, TOKEN_SECRET, Transaction, UPLOADS};
+use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
 use crate::model::{Decision, Event};
 use crate::refusal::Refusal;
@@ -75,7 +75,7 @@ pub fn begin_history(
     record.cluster.history = history;
     record.skipped_time.push(last_time..counters.time);
     tx.put(CLUSTER, (), &record);
-    tx.put(TOKEN_SECRET, (), &secret);
+    tx.put(SECRETS, (), &SecretRecord::recovered(SECRETS.get(view, ())?, secret));
     // Storage nodes may have lost copies since that the state shows as verified. With another boot id, each of them gets
     // a new incarnation when it registers again.
     for node in query::all_nodes(view)? {

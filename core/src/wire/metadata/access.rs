@@ -39,6 +39,8 @@ pub struct UserInfo {
     pub name: String,
     /// The groups of the user, sorted, without [`EVERYONE`](super::EVERYONE).
     pub groups: Vec<String>,
+    /// The number of buckets that the user may own.
+    pub buckets_max: u32,
 }
 
 /// Lists the next grants of a user or group. Users can list their own and those of their groups. The reply is empty if there

@@ -151,6 +151,8 @@ pub struct OpenedEntry {
     pub entry: Option<ListEntry>,
     /// The rights of the caller, as in [`FoundEntry`](super::FoundEntry).
     pub rights: Rights,
+    /// As in [`FoundEntry`](super::FoundEntry).
+    pub is_sealed: bool,
     /// The locations of all chunks of a file. Empty if it has extents or more than one group, or if the caller may not read it.
     pub locations: GroupPage,
 }

@@ -1,6 +1,6 @@
 //! Requests of clients that another metadata node forwards to the leader.
 
-use crate::id::KeyId;
+use crate::id::{KeyId, Role};
 use crate::wire::{self, Request};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,8 @@ pub struct ForwardRequest {
 pub struct ServeForwarded {
     /// The name in the client's certificate, which the forwarding node has checked.
     pub client: String,
-    /// True if the client's certificate has the role `admin`.
-    pub is_admin: bool,
+    /// The role in the client's certificate: `client`, `admin` or `gateway`.
+    pub role: Role,
     /// The key in the client's certificate.
     pub key: KeyId,
     /// The request of the client.

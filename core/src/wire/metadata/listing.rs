@@ -46,6 +46,8 @@ pub struct FoundEntry {
     pub entry: Option<ListEntry>,
     /// The rights of the caller on it. For a name that does not exist, those that it would have.
     pub rights: Rights,
+    /// True if it is in a bucket with versioning, or would be. Files there are stored once, and never edited, linked or moved.
+    pub is_sealed: bool,
 }
 
 /// One page of files and directories, in the bytewise order of [`ListEntry::text`].

@@ -2,7 +2,9 @@
 
 use super::*;
 use dfs_core::id::KeyId;
-use dfs_core::wire::metadata::{EntryPage, ForwardRequest, ListFiles, Right, ServeForwarded};
+use dfs_core::wire::metadata::{
+    BucketRefusal, EntryPage, ForwardRequest, ListBuckets, ListFiles, Right, ServeForwarded, ServeSigned, Signer,
+};
 
 impl TestCluster {
     /// Sends a request for files to the leader, directly or forwarded, with a certificate of this role and name.
@@ -18,7 +20,7 @@ impl TestCluster {
 fn for_client<R: Request>(request: &R) -> ServeForwarded {
     ServeForwarded {
         client: "alice".to_owned(),
-        is_admin: false,
+        role: Role::Client,
         key: KeyId([7; 16]),
         request: ForwardRequest::new(request),
     }
@@ -34,7 +36,7 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let listed = cluster.list_as(follower, &for_client(&list)).await;
     let denied = Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
     assert_eq!(listed, Err(CallError::Refused(denied)), "the rights of the client apply");
-    let listed = cluster.list_as(follower, &ServeForwarded { is_admin: true, ..for_client(&list) }).await;
+    let listed = cluster.list_as(follower, &ServeForwarded { role: Role::Admin, ..for_client(&list) }).await;
     assert!(listed.unwrap().entries.is_empty());
     let refused = Err(CallError::Refused(Refusal::NotPermitted));
     assert_eq!(cluster.list_as(client, &for_client(&list)).await, refused);
@@ -44,6 +46,19 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     assert_eq!(cluster.list_as(follower, &for_client(&remove)).await, refused);
     let twice = cluster.list_as(follower, &for_client(&ForwardRequest::new(&list))).await;
     assert_eq!(twice, Err(CallError::Refused(Refusal::Malformed)));
+    let as_node = cluster
+        .list_as(follower, &ServeForwarded { role: Role::Metadata, client: "3".into(), ..for_client(&list) })
+        .await;
+    assert_eq!(as_node, Err(CallError::Refused(Refusal::Malformed)));
+    // A gateway keeps its role, and the leader looks up the key of its signer.
+    let for_gateway = |request| {
+        let signed = ServeSigned { signer: Signer::Key("unknown".parse().unwrap(), 1), request };
+        ServeForwarded { role: Role::Gateway, ..for_client(&signed) }
+    };
+    assert_eq!(cluster.list_as(follower, &for_gateway(ForwardRequest::new(&list))).await, refused);
+    let buckets = for_gateway(ForwardRequest::new(&ListBuckets { after: None }));
+    assert_eq!(cluster.list_as(follower, &buckets).await, Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into()));
+    assert_eq!(cluster.list_as(follower, &ServeForwarded { role: Role::Admin, ..buckets }).await, refused);
     // The leader itself does not forward. The client can reach it.
     let redirected = cluster.list_as(client, &ForwardRequest::new(&list)).await;
     let Err(CallError::Refused(Refusal::NotLeader { leader: Some(leader) })) = redirected else {

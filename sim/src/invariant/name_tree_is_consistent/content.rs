@@ -15,8 +15,9 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
     for version in tables.versions() {
         let created = version.id.created;
         if let VersionLayout::Whole(blob) = version.record.layout {
-            if tables.blobs.get(&blob).and_then(BlobRecord::length) != Some(version.record.size) {
-                return Err(format!("{:?} is {:?}, and its blob has another size", version.id, version.record));
+            let sizes = tables.blobs.get(&blob).and_then(|it| Some((it.length()?, it.chunk_size)));
+            if sizes != Some((version.record.size, version.record.chunk_size)) {
+                return Err(format!("{:?} is {:?}, and its blob has other sizes", version.id, version.record));
             }
             check_use(tables, version, blob)?;
             uses += 1;
@@ -72,12 +73,12 @@ fn check_extents(tables: &StateTables, StoredVersion { id, record, .. }: StoredV
     Ok(())
 }
 
-/// Checks that a version is a recorded user of a blob. If it has a name, the blob has its redundancy or more.
+/// Checks that a version is a recorded user of a blob. If it has a name or is kept, the blob has its redundancy or more.
 fn check_use(tables: &StateTables, version: StoredVersion<'_>, number: BlobNumber) -> Result<(), String> {
     let (id, blob) = (version.id, tables.blobs.get(&number));
     let is_user = |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user, .. } if first_user == Some(id) || tables.uses.contains(&(number, id)));
     let blob = blob.filter(is_user).ok_or_else(|| format!("{id:?} uses blob {number}, and is not one of its users"))?;
-    if version.has_name && blob.copies() < version.redundancy.copies() {
+    if (version.has_name || version.is_kept) && blob.copies() < version.redundancy.copies() {
         return Err(format!(
             "{id:?} asks for {:?}, and its blob {number} has {:?}",
             version.redundancy, blob.redundancy

@@ -100,6 +100,7 @@ fn add_blobs(state: &mut StateTables) {
     let (nonce, number) = (UploadNonce(2), BlobNumber(2));
     let open = OpenBlob { nonce, progress: NOW, groups: 1, reported: 0, highest: None, short: None, losses: 0 };
     let upload = UploadRecord {
+        is_signed: false,
         blob: number,
         user: String::new(),
         name: name("b"),
@@ -218,6 +219,8 @@ pub fn version(commit: u64, blob: Option<(u64, u64)>) -> VersionRecord {
         created: commit,
         commit,
         committed_at: FileTime(0),
+        stored_at: NOW,
+        object: None,
         user: String::new(),
         size: blob.map_or(0, |(_, size)| size),
         chunk_size: chunk_size(),
@@ -256,7 +259,12 @@ pub fn info(inode: InodeId, text: &str, commit: u64) -> FileInfo {
 
 /// Returns the result of the commit that has made this revision.
 pub fn committed(inode: InodeId, commit: u64) -> Outcome {
-    Outcome::CheckedCommit(Committed { file: info(inode, "a", commit), previous: None, crowded: Vec::new() })
+    Outcome::CheckedCommit(Committed {
+        file: info(inode, "a", commit),
+        previous: None,
+        crowded: Vec::new(),
+        object: None,
+    })
 }
 
 pub fn reply(at: u64, outcome: &Outcome) -> RequestRecord {

@@ -116,7 +116,10 @@ fn check_edits(known: &KnownVersion, (now, extents): VersionState<'_>, first_new
     if now.commit >= first_new && now.chunk_size == known.record.chunk_size {
         return Ok(());
     }
-    if *now != (VersionRecord { layout: now.layout, ..known.record.clone() }) {
+    // The lock of an object can change, and its digests cannot.
+    let digests = |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
+    let expected = VersionRecord { layout: now.layout, object: now.object.clone(), ..known.record.clone() };
+    if *now != expected || digests(now) != digests(&known.record) {
         return Err("it has changed without a commit".to_owned());
     }
     let is_uploaded = |blob| known.extents.iter().all(|extent| extent.blob != blob);

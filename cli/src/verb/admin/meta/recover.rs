@@ -28,7 +28,9 @@ Use this only if most metadata nodes have lost their disks for good, or if `dfs-
 
 If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the newest backup or disk from before the copy was put back.
 
-Changes that the node or the backup does not have are lost, so keep the other disks until you have checked the result.";
+Changes that the node or the backup does not have are lost, so keep the other disks until you have checked the result.
+
+A backup does not contain the secret behind S3 access keys. After a restore with --from, they work again when `dfs-cli s3 secret import` has run.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -56,6 +58,7 @@ impl RecoverArgs {
             None if self.dry_run => RecoverySource::DryRun,
             None => RecoverySource::Own,
         };
+        self.lost.iter().copied().try_for_each(super::check_role)?;
         let lost = self.lost.iter().map(|node| node.id).collect();
         block_on(async {
             let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
@@ -68,9 +71,12 @@ impl RecoverArgs {
             })?;
             let (recovered, node) = (recovered.map_err(explain)?, NodeName::metadata(settings.node));
             if self.dry_run {
-                show(&recovered, node)
+                show(&recovered, node);
             } else {
-                report(&recovered, node)
+                report(&recovered, node);
+            }
+            if self.from.is_some() {
+                note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
             }
             Ok(())
         })

@@ -27,6 +27,9 @@ impl Detail {
     /// Requests the details of a node from the metadata leader and from the node itself.
     pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<Detail, Failure> {
         let unknown = || super::no_such_node(name);
+        if name.role == Role::Gateway {
+            return Err(unknown().hint("the cluster does not track its gateways; see `dfs-cli cluster status`"));
+        }
         let (known, address) = if name.role == Role::Metadata {
             let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
             (Known::Metadata(node.clone()), node.address.address)

@@ -32,6 +32,7 @@ pub fn check(state: &Memory) {
                 let bytes = 49 + encoding::size(&kept) as u64;
                 count(kept.user, Resource::LargeResultBytes, if bytes > SMALL_RESULT_BYTES_MAX { bytes } else { 0 });
             }
+            StateRecord::Bucket(_, bucket) => count(bucket.owner, Resource::Buckets, 1),
             StateRecord::Allotment(key, amount) => allotments.extend([(key, amount)]),
             _ => {}
         }

@@ -71,10 +71,11 @@ impl Tables {
             }
         }
         for record in self.inodes.values() {
-            if let InodePlace::Held(marked) = &record.place {
+            if let InodePlace::Held(marked) | InodePlace::Kept(marked) = &record.place {
                 sums.charge(marked, record.stored_bytes(), |charges| &mut charges.held);
             }
         }
+        self.objects.charged.iter().for_each(|marked| sums.charge(marked, 0, |charges| &mut charges.held));
         for (directory, quota) in &self.quotas {
             let trash = sums.charges.get(directory).copied().unwrap_or_default().trash;
             let exceeds = |limit: Option<u64>, sum: i128| limit.is_some_and(|limit| sum > limit.into());

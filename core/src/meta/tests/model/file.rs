@@ -97,6 +97,7 @@ impl Model {
             }
         }
         let (present, path) = match &commit.target {
+            CommitTarget::Object(_) | CommitTarget::Part(_) => panic!("this model has no buckets"),
             CommitTarget::Path(path, _) => (self.occupant(path)?, Some(path)),
             CommitTarget::Inode(inode) => (Some(self.find(*inode).ok_or(Refusal::NotFound)?.inode()), None),
             CommitTarget::Nameless(..) => (None, None),
@@ -113,7 +114,7 @@ impl Model {
             None => self.create_file(path, commit, &edit)?,
         };
         let name = path.map_or_else(|| self.name_of(inode), |path| path.name.clone());
-        Ok(Committed { file: self.file_info(inode, name), previous, crowded: Vec::new() })
+        Ok(Committed { object: None, file: self.file_info(inode, name), previous, crowded: Vec::new() })
     }
 
     fn create_file(

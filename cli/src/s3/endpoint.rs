@@ -1,0 +1,67 @@
+//! The URL of an S3 gateway.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The scheme, host and port of a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    scheme: &'static str,
+    authority: String,
+}
+
+/// Error: a text is not the URL of a gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the URL of a gateway looks like https://s3.example.org or http://127.0.0.1:9000, and has no path")]
+pub struct InvalidEndpoint;
+
+impl Endpoint {
+    /// Returns the URL of a gateway on this machine that serves plain HTTP.
+    pub fn loopback(port: u16) -> Endpoint {
+        Endpoint { scheme: "http", authority: format!("127.0.0.1:{port}") }
+    }
+
+    /// Returns the header `Host` as clients send it: in lower case, and without the default port. A signature covers it.
+    pub fn host(&self) -> &str {
+        &self.authority
+    }
+}
+
+impl FromStr for Endpoint {
+    type Err = InvalidEndpoint;
+
+    fn from_str(text: &str) -> Result<Endpoint, InvalidEndpoint> {
+        let text = text.to_ascii_lowercase();
+        let (scheme, default_port, rest) = match text.split_once("://") {
+            Some(("http", rest)) => ("http", ":80", rest),
+            Some(("https", rest)) => ("https", ":443", rest),
+            _ => return Err(InvalidEndpoint),
+        };
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let authority = rest.strip_suffix(default_port).unwrap_or(rest);
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+        let is_valid = !authority.is_empty() && authority.bytes().all(is_allowed);
+        is_valid.then(|| Endpoint { scheme, authority: authority.to_owned() }).ok_or(InvalidEndpoint)
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.scheme, self.authority)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_has_the_host_that_clients_send() {
+        let shown = |text: &str| text.parse::<Endpoint>().map(|it| it.to_string());
+        assert_eq!(shown("https://S3.example.org:443/").unwrap(), "https://s3.example.org");
+        assert_eq!(shown("http://[::1]:443").unwrap(), "http://[::1]:443");
+        for text in ["s3.example.org", "ftp://a", "http://", "http://a/b", "http://user@a", "http://a?b"] {
+            assert_eq!(shown(text), Err(InvalidEndpoint), "{text}");
+        }
+    }
+}

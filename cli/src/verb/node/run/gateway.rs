@@ -1,0 +1,32 @@
+//! The process of an S3 gateway: runs it until a signal arrives or it fails.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::interrupt::Interrupt;
+use crate::command::runtime;
+use crate::view::logging::Repeats;
+use dfs_nodes::GatewayNode;
+use dfs_nodes::settings::GatewaySettings;
+
+/// Runs a gateway. After the first signal, running requests finish. A second one ends the process at once.
+pub fn run(settings: &GatewaySettings, repeats: Repeats) -> Result<(), Failure> {
+    runtime::run(async |world| {
+        let mut interrupt = Interrupt::listen()?;
+        let _reporting = world.scope.spawn(repeats.report()).owned();
+        let gateway = GatewayNode::start(&world, settings).await;
+        let mut gateway = gateway.map_err(|error| Failure::new(Exit::Failure, error))?;
+        let outcome = tokio::select! {
+            () = interrupt.received() => Ok(()),
+            error = gateway.failed() => Err(Failure::new(Exit::Failure, error)),
+        };
+        match &outcome {
+            Ok(()) => tracing::info!("shutting down"),
+            Err(failure) => tracing::error!("shutting down after a failure: {}", failure.message),
+        }
+        tokio::select! {
+            () = gateway.stop() => {}
+            () = interrupt.received() => tracing::warn!("the shutdown was interrupted"),
+        }
+        outcome
+    })
+}

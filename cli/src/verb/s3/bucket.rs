@@ -1,0 +1,191 @@
+//! `s3 bucket`: creates, adopts, lists and removes buckets.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::verb::access::principal_name;
+use crate::view::moment::utc;
+use crate::view::output::{note, print, print_lines};
+use crate::view::table::Table;
+use clap::{Args, Subcommand};
+use dfs_client::Client;
+use dfs_client::report::rfc3339;
+use dfs_core::wire::metadata::{BucketAcl, BucketInfo, BucketName, CreateBucket, Versioning};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 bucket create backups --owner alice
+  dfs-cli s3 bucket list
+
+Versioning, lifecycle rules and the other settings of a bucket are changed with an S3 client.";
+
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 bucket create images
+  dfs-cli s3 bucket create backups --owner alice --object-lock
+
+The owner gets all rights on the new directory. `dfs-cli users set` changes how many buckets a user may own.";
+
+const ADOPT_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 bucket adopt photos --owner alice
+
+You need `manage` on the directory. Its files become objects and stay as they are. The owner gets all rights on it.";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 bucket remove images
+  dfs-cli s3 bucket remove photos --keep-files
+
+Unfinished multipart uploads are aborted.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct BucketArgs {
+    #[command(subcommand)]
+    verb: BucketVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum BucketVerb {
+    /// Create a bucket with a new top-level directory
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create {
+        /// Keep versions, and allow retentions and legal holds; this cannot be undone
+        #[arg(long)]
+        object_lock: bool,
+        #[command(flatten)]
+        bucket: NewBucketArgs,
+    },
+    /// Make an existing top-level directory a bucket
+    #[command(after_help = ADOPT_EXAMPLES)]
+    Adopt(NewBucketArgs),
+    /// List your buckets; an administrator gets all
+    #[command(visible_alias = "ls", after_help = "Example:\n  dfs-cli s3 bucket list")]
+    List {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Remove an empty bucket, or make a bucket an ordinary directory
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove {
+        /// Name of the bucket
+        name: BucketName,
+        /// Keep the directory with its files and grants; not for a bucket that has had versioning
+        #[arg(long)]
+        keep_files: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct NewBucketArgs {
+    /// Name of the bucket and of its directory
+    name: BucketName,
+    /// User who owns the bucket; only an administrator can name another [default: you]
+    #[arg(long, value_name = "NAME", value_parser = principal_name)]
+    owner: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// A bucket.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketReport {
+    /// The name of the bucket and of its directory.
+    name: String,
+    /// The user who owns it.
+    owner: String,
+    /// When it was created or adopted, as in RFC 3339.
+    created: String,
+    /// `off`, `enabled` or `suspended`.
+    versioning: &'static str,
+    /// True if its objects can have a retention or a legal hold.
+    object_lock: bool,
+}
+
+impl From<&BucketInfo> for BucketReport {
+    fn from(bucket: &BucketInfo) -> BucketReport {
+        BucketReport {
+            name: bucket.name.to_string(),
+            owner: bucket.owner.clone(),
+            created: rfc3339(bucket.created),
+            versioning: match bucket.versioning {
+                Versioning::Off => "off",
+                Versioning::Enabled => "enabled",
+                Versioning::Suspended => "suspended",
+            },
+            object_lock: bucket.locking.is_some(),
+        }
+    }
+}
+
+impl BucketArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (BucketVerb::Create { bucket: NewBucketArgs { cluster, .. }, .. }
+        | BucketVerb::Adopt(NewBucketArgs { cluster, .. })
+        | BucketVerb::List { cluster, .. }
+        | BucketVerb::Remove { cluster, .. }) = &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |_, client| match &self.verb {
+                BucketVerb::Create { object_lock, bucket } => {
+                    create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() }).await
+                }
+                BucketVerb::Adopt(bucket) => create(client, CreateBucket { adopts: true, ..bucket.request() }).await,
+                BucketVerb::List { json, .. } => list(client, *json).await,
+                BucketVerb::Remove { name, keep_files, .. } => remove(client, name, *keep_files).await,
+            },
+        )
+    }
+}
+
+impl NewBucketArgs {
+    fn request(&self) -> CreateBucket {
+        let (name, owner) = (self.name.clone(), self.owner.clone());
+        CreateBucket { name, owner, adopts: false, has_locking: false, acl: BucketAcl::new() }
+    }
+}
+
+async fn create(client: &Client, request: CreateBucket) -> Result<(), Failure> {
+    let bucket = client.buckets().create(&request).await?;
+    note(format_args!("{} is now a bucket of {}", bucket.name, bucket.owner));
+    Ok(())
+}
+
+async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
+    let buckets = client.buckets().list().await?;
+    if as_json {
+        return print_lines(buckets.iter().map(BucketReport::from));
+    } else if buckets.is_empty() {
+        note("there is no bucket; see `dfs-cli s3 bucket --help`");
+        return Ok(());
+    }
+    let mut table = Table::new(["BUCKET", "OWNER", "SINCE (UTC)", "VERSIONING", "OBJECT LOCK"]);
+    for bucket in &buckets {
+        let BucketReport { name, owner, versioning, object_lock, .. } = bucket.into();
+        table.row([&name, &owner, &utc(bucket.created), &versioning, &if object_lock { "on" } else { "off" }]);
+    }
+    print(table)
+}
+
+async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result<(), Failure> {
+    let bucket = client.buckets().find(name).await?.info;
+    if keeps_files && bucket.versioning != Versioning::Off {
+        return Err(Failure::new(
+            Exit::Refused,
+            format_args!("{name} has had versioning, so it cannot keep its files"),
+        )
+        .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));
+    }
+    client.buckets().remove(bucket.directory, keeps_files).await?;
+    note(format_args!("removed the bucket {name}{}", if keeps_files { "; its directory stays" } else { "" }));
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! `s3 key`: creates, lists, revokes and imports access keys.
+
+use super::secret::read_secret;
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::lab::cluster::DirectoryArgs;
+use crate::s3::{Credentials, Endpoint, REGION};
+use crate::verb::access::principal_name;
+use crate::view::moment::utc;
+use crate::view::output::{note, print, print_lines, show};
+use crate::view::table::Table;
+use clap::{Args, Subcommand};
+use dfs_client::report::rfc3339;
+use dfs_client::{Client, ClientError, World};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{AccessKeyId, AccessKeyInfo, AccessSecret};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::path::Path;
+
+/// Stands for the URL of a gateway in the settings for clients, if none is known.
+const UNKNOWN_ENDPOINT: &str = "https://GATEWAY";
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 key create
+  dfs-cli s3 key list
+
+An access key has the grants of its user, and never the rights of an administrator.";
+
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 key create
+  dfs-cli s3 key create --user alice --endpoint https://s3.example.org
+
+It prints settings for aws, rclone and restic. The secret is shown only once.";
+
+const IMPORT_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 key import BACKUPKEY2024 --user backup < secret.txt
+
+The secret is read from standard input, because other users of this machine can see arguments. Only administrators can import keys.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct KeyArgs {
+    #[command(subcommand)]
+    verb: KeyVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum KeyVerb {
+    /// Create an access key, and print settings for S3 clients
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(CreateArgs),
+    /// List access keys, without their secrets
+    #[command(
+        visible_alias = "ls",
+        after_help = "Examples:\n  dfs-cli s3 key list\n  dfs-cli s3 key list --user alice"
+    )]
+    List {
+        /// List only the keys of this user [default: all for an administrator, else your own]
+        #[arg(long, value_name = "NAME", value_parser = principal_name)]
+        user: Option<String>,
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Revoke an access key at once, with all URLs that it has signed
+    #[command(after_help = "Example:\n  dfs-cli s3 key revoke DFSQ7ZK2M4XW5T3RB6NA")]
+    Revoke {
+        /// Id of the key
+        id: AccessKeyId,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Add an access key from another system
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// Id of the key
+        id: AccessKeyId,
+        /// User to whom the key belongs
+        #[arg(long, value_name = "NAME", value_parser = principal_name)]
+        user: String,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct CreateArgs {
+    /// User to whom the key belongs; only an administrator can name another [default: you]
+    #[arg(long, value_name = "NAME", value_parser = principal_name)]
+    user: Option<String>,
+    /// URL of a gateway, for the printed settings [default: that of a local cluster]
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<Endpoint>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// An access key.
+#[derive(Serialize, JsonSchema)]
+pub struct AccessKeyReport {
+    /// The id of the key.
+    access_key_id: String,
+    /// The user whose grants the key has.
+    user: String,
+    /// When the key was created or imported, as in RFC 3339.
+    created: String,
+    /// True if the key comes from another system.
+    imported: bool,
+}
+
+/// The output of `s3 key create`.
+#[derive(Serialize, JsonSchema)]
+pub struct NewAccessKeyReport {
+    /// The key.
+    #[serde(flatten)]
+    key: AccessKeyReport,
+    /// The secret of the key. It is not shown again.
+    secret_access_key: String,
+    /// The URL from `--endpoint`, or that of a local cluster's gateway; otherwise null.
+    endpoint: Option<String>,
+}
+
+impl From<&AccessKeyInfo> for AccessKeyReport {
+    fn from(key: &AccessKeyInfo) -> AccessKeyReport {
+        let (access_key_id, user) = (key.id.to_string(), key.user.clone());
+        AccessKeyReport { access_key_id, user, created: rfc3339(key.created), imported: key.is_imported }
+    }
+}
+
+impl KeyArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (KeyVerb::Create(CreateArgs { cluster, .. })
+        | KeyVerb::List { cluster, .. }
+        | KeyVerb::Revoke { cluster, .. }
+        | KeyVerb::Import { cluster, .. }) = &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |world, client| match &self.verb {
+                KeyVerb::Create(arguments) => arguments.run(world, client).await,
+                KeyVerb::List { user, json, .. } => list(client, user.as_deref(), *json).await,
+                KeyVerb::Revoke { id, .. } => {
+                    let key = client.access_keys().revoke(id).await?;
+                    note(format_args!("revoked access key {id} of {}", key.user));
+                    Ok(())
+                }
+                KeyVerb::Import { id, user, .. } => {
+                    let secret = read_secret(world, Path::new("-")).await?.parse::<AccessSecret>();
+                    let secret = secret.map_err(|error| Failure::new(Exit::Usage, error))?;
+                    client.access_keys().import(id.clone(), secret, Some(user)).await?;
+                    note(format_args!("imported access key {id} for {user}"));
+                    Ok(())
+                }
+            },
+        )
+    }
+}
+
+impl CreateArgs {
+    async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
+        let key = client.access_keys().create(self.user.as_deref()).await.map_err(|error| match error {
+            ClientError::Refused(Refusal::UnknownUser { .. }) if self.user.is_none() => {
+                Failure::from(error).hint("a key belongs to a user that was added; name one with --user")
+            }
+            error => error.into(),
+        })?;
+        let local = || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
+        let endpoint = self.endpoint.clone().or_else(local).map(|endpoint| endpoint.to_string());
+        note(format_args!("created access key {} for {}; its secret is shown only now", key.info.id, key.info.user));
+        if endpoint.is_none() && !self.json {
+            note(format_args!("replace {UNKNOWN_ENDPOINT} by the URL of a gateway"));
+        }
+        let report = || NewAccessKeyReport {
+            key: (&key.info).into(),
+            secret_access_key: key.secret.reveal().to_owned(),
+            endpoint: endpoint.clone(),
+        };
+        show(self.json, report, || settings(&key.clone().into(), endpoint.as_deref().unwrap_or(UNKNOWN_ENDPOINT)))
+    }
+}
+
+/// Returns the settings for common clients. A shell can run the whole text.
+fn settings(credentials: &Credentials, endpoint: &str) -> String {
+    let exports = credentials.exports(endpoint);
+    format!(
+        "# For aws, the AWS SDKs, rclone and restic:\n{exports}\n\
+         # For rclone, add this to its configuration file; then use dfs:BUCKET\n\
+         #   [dfs]\n#   type = s3\n#   provider = Other\n#   env_auth = true\n#   endpoint = {endpoint}\n#   region = {REGION}\n\n\
+         # For restic:\n#   restic --repo s3:{endpoint}/BUCKET init\n"
+    )
+}
+
+async fn list(client: &Client, user: Option<&str>, as_json: bool) -> Result<(), Failure> {
+    let keys = client.access_keys().list(user).await?;
+    if as_json {
+        return print_lines(keys.iter().map(AccessKeyReport::from));
+    } else if keys.is_empty() {
+        note("there is no access key; see `dfs-cli s3 key create --help`");
+        return Ok(());
+    }
+    let mut table = Table::new(["ACCESS KEY", "USER", "SINCE (UTC)", "ORIGIN"]);
+    for key in &keys {
+        table.row([&key.id, &key.user, &utc(key.created), &if key.is_imported { "imported" } else { "created" }]);
+    }
+    print(table)
+}

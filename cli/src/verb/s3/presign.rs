@@ -1,0 +1,98 @@
+//! `s3 presign`: signs a URL for one object. It sends no request.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run;
+use crate::lab::cluster::DirectoryArgs;
+use crate::s3::{Credentials, Endpoint, REGION, Request, presign};
+use crate::view::moment::parse_span;
+use crate::view::output::print;
+use clap::Args;
+use dfs_client::{FileName, World};
+use dfs_core::wire::metadata::BucketName;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// For how long Signature Version 4 lets a URL be valid.
+const VALIDITY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 presign photos/cat.jpg
+  curl -T dog.jpg \"$(dfs-cli s3 presign photos/dog.jpg --put --expires 10min)\"
+
+With --endpoint or AWS_ENDPOINT_URL, it signs with the key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Otherwise it uses the gateway of a local cluster and the key of the user dev. The URL stops working when the key is revoked.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct PresignArgs {
+    /// The object; it need not exist yet
+    #[arg(value_name = "BUCKET/KEY", value_parser = object_path)]
+    object: String,
+    /// Sign a URL that writes the object, instead of one that reads it
+    #[arg(long)]
+    put: bool,
+    /// How long the URL is valid, at most 7d
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = validity)]
+    expires: Duration,
+    /// URL of the gateway [default: $AWS_ENDPOINT_URL, or that of a local cluster]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["cluster", "dir"])]
+    endpoint: Option<Endpoint>,
+    /// Region of the gateway
+    #[arg(long, default_value = REGION)]
+    region: String,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+fn object_path(text: &str) -> Result<String, String> {
+    let path = text.strip_prefix("s3://").unwrap_or(text);
+    let (bucket, _) = path.split_once('/').ok_or("name an object as BUCKET/KEY")?;
+    bucket.parse::<BucketName>().map_err(|error| error.to_string())?;
+    FileName::new(path).map_err(|error| error.to_string())?;
+    Ok(path.to_owned())
+}
+
+fn validity(text: &str) -> Result<Duration, String> {
+    let span = parse_span(text).map_err(|error| error.to_string())?;
+    VALIDITY.contains(&span).then_some(span).ok_or_else(|| "choose a time from 1s to 7d".to_owned())
+}
+
+impl PresignArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        run(async |world| {
+            let (endpoint, credentials) = self.gateway(&world)?;
+            let request = Request::new(if self.put { "PUT" } else { "GET" }, &self.object);
+            let url = presign(request, (&endpoint, &self.region), &credentials, world.wall_clock.now(), self.expires);
+            print(url + "\n")
+        })
+    }
+
+    /// Returns the URL and the key. Both come from one source, so that a key of another service is not used by accident.
+    fn gateway(&self, world: &World) -> Result<(Endpoint, Credentials), Failure> {
+        let endpoint = match &self.endpoint {
+            None if !self.directory.has_option() => variable("AWS_ENDPOINT_URL")?,
+            given => given.clone(),
+        };
+        let Some(endpoint) = endpoint else {
+            let s3 = self.directory.launcher(world).and_then(|launcher| launcher.s3());
+            let s3 =
+                s3.map_err(|failure| failure.hint("name a gateway with --endpoint; see `dfs-cli s3 presign --help`"))?;
+            return Ok((s3.endpoint(), s3.credentials));
+        };
+        match (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?) {
+            (Some(id), Some(secret)) => Ok((endpoint, Credentials { id, secret })),
+            _ => Err(Failure::new(Exit::Usage, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
+                .hint("`dfs-cli s3 key create` prints them")),
+        }
+    }
+}
+
+/// Parses an environment variable, unless it is absent or empty.
+fn variable<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Failure> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty());
+    let parsed = value.map(|value| value.to_string_lossy().parse()).transpose();
+    parsed.map_err(|error| Failure::new(Exit::Usage, format_args!("{name} is not valid: {error}")))
+}

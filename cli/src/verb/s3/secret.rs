@@ -1,0 +1,142 @@
+//! `s3 secret`: exports and imports the secret from which the cluster derives those of access keys.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::{blocking, run_with_client};
+use crate::local::local_file;
+use crate::view::output::{note, print};
+use clap::{Args, Subcommand};
+use dfs_client::{Client, ClientError, World};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::KeySecret;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+/// At most this much of a file with a secret is read.
+const FILE_BYTES_MAX: u64 = 4096;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli s3 secret export s3.secret
+  dfs-cli s3 secret import s3.secret
+
+Backups of the metadata do not contain this secret, so access keys stop working when one is restored. Export it once, and again after a recovery that did not get it back. Keep it apart from the backups: both together reveal all access keys. Only administrators can use these commands.";
+
+const IMPORT_EXAMPLES: &str = "\
+Example:
+  dfs-cli s3 secret import s3.secret
+
+Run it right after `dfs-cli meta recover --from`. Access keys that were created between the recovery and the import stop working.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct SecretArgs {
+    #[command(subcommand)]
+    verb: SecretVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum SecretVerb {
+    /// Write the secret to a new file that only you can read
+    #[command(after_help = "Example:\n  dfs-cli s3 secret export s3.secret")]
+    Export(FileArgs),
+    /// Make the access keys of a restored backup work again
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import(FileArgs),
+}
+
+#[derive(Args, Debug)]
+struct FileArgs {
+    /// File for the secret, or - for standard output or input
+    file: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl SecretArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (SecretVerb::Export(FileArgs { file, cluster }) | SecretVerb::Import(FileArgs { file, cluster })) =
+            &self.verb;
+        run_with_client(
+            |world| cluster.client(world),
+            async |world, client| match self.verb {
+                SecretVerb::Export(_) => export(client, file).await,
+                SecretVerb::Import(_) => import(world, client, file).await,
+            },
+        )
+    }
+}
+
+async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
+    let is_output = path == Path::new("-");
+    // The file may have the only copy of an earlier secret.
+    if !is_output && path.symlink_metadata().is_ok() {
+        let message = format!("{} already exists", path.display());
+        return Err(Failure::new(Exit::AlreadyExists, message).hint("choose another file"));
+    }
+    let secret = client.access_keys().export_secret().await?;
+    if is_output {
+        return print(encode(&secret));
+    }
+    local_file::replace(path, encode(&secret).as_bytes(), 0o600)?;
+    note(format_args!("wrote the secret to {}; keep it apart from the backups of the metadata", path.display()));
+    Ok(())
+}
+
+async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
+    let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
+        Failure::new(Exit::Usage, "the secret must have 64 hexadecimal digits")
+            .hint("use the file that `dfs-cli s3 secret export` has written")
+    })?;
+    client.access_keys().import_secret(secret).await.map_err(|error| match error {
+        ClientError::Refused(Refusal::NotFound) => {
+            Failure::new(Exit::Refused, "the access keys of this cluster were not made with this secret")
+                .hint("nothing was changed; check the file and --cluster")
+        }
+        _ => error.into(),
+    })?;
+    note("imported the secret; the access keys that were made with it work");
+    Ok(())
+}
+
+/// Reads a secret from a file, or from standard input for `-`. A terminal does not show it. Space around it is removed.
+pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Failure> {
+    let owned = path.to_owned();
+    let read = move || match owned == Path::new("-") {
+        true if io::stdin().is_terminal() => {
+            let terminal = console::Term::stderr();
+            terminal.write_str("secret: ").and_then(|()| terminal.read_secure_line())
+        }
+        true => io::read_to_string(io::stdin().take(FILE_BYTES_MAX)),
+        false => io::read_to_string(File::open(owned)?.take(FILE_BYTES_MAX)),
+    };
+    let text = blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
+    Ok(text.trim().to_owned())
+}
+
+fn encode(secret: &KeySecret) -> String {
+    secret.0.map(|byte| format!("{byte:02x}")).concat() + "\n"
+}
+
+fn decode(text: &str) -> Option<KeySecret> {
+    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    let digits: [u32; 64] = digits.try_into().ok()?;
+    Some(KeySecret(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_read_as_it_was_written() {
+        let secret = KeySecret(std::array::from_fn(|index| index as u8 * 8));
+        let text = encode(&secret);
+        assert_eq!(decode(text.trim()), Some(secret));
+        for bad in ["", &text[1..64], &text.trim().repeat(2), &text.trim().replace('8', "g")] {
+            assert_eq!(decode(bad), None, "{bad}");
+        }
+    }
+}

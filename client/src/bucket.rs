@@ -1,0 +1,75 @@
+//! The operations on [`Buckets`]: the top-level directories that S3 gateways serve.
+
+use crate::access::all_pages;
+use crate::context::ClientContext;
+use crate::error::{ClientError, Subject};
+use dfs_core::id::InodeId;
+use dfs_core::wire::metadata::{
+    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket, FindBucket,
+    FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
+};
+
+/// The operations on buckets. See [`Client::buckets`](crate::Client::buckets).
+///
+/// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`] returns the rule that a
+/// request has broken.
+#[derive(Clone, Copy, Debug)]
+pub struct Buckets<'c>(pub(crate) &'c ClientContext);
+
+impl Buckets<'_> {
+    /// Creates a bucket, or makes an existing directory one.
+    ///
+    /// # Errors
+    /// The name is taken, or the owner has as many buckets as it may have.
+    pub async fn create(self, request: &CreateBucket) -> Result<BucketInfo, ClientError> {
+        self.0.ask_once(request, Subject::File(&request.name.directory().into())).await
+    }
+
+    /// Removes an empty bucket with its directory. With `keeps_files`, the directory stays and need not be empty.
+    ///
+    /// # Errors
+    /// The bucket is not empty, or this client may not manage it.
+    pub async fn remove(self, bucket: InodeId, keeps_files: bool) -> Result<(), ClientError> {
+        self.0.ask_once(&RemoveBucket { bucket, keeps_files }, Subject::Cluster).await
+    }
+
+    /// Changes one setting of a bucket. Returns the grants that have changed.
+    ///
+    /// # Errors
+    /// The setting does not fit the bucket, or this client may not manage it.
+    pub async fn change(self, bucket: InodeId, change: BucketChange) -> Result<ChangedGrants, ClientError> {
+        self.0.ask_once(&ChangeBucket { bucket, change }, Subject::Cluster).await
+    }
+
+    /// Looks up a bucket by its name.
+    ///
+    /// # Errors
+    /// There is no such bucket.
+    pub async fn find(self, name: &BucketName) -> Result<FoundBucket, ClientError> {
+        self.0.leader.ask(&FindBucket { name: name.clone() }, Subject::Cluster).await
+    }
+
+    /// Returns all settings of a bucket.
+    ///
+    /// # Errors
+    /// There is no such bucket, or this client may not manage it.
+    pub async fn show(self, bucket: InodeId) -> Result<BucketDetails, ClientError> {
+        self.0.leader.ask(&ShowBucket { bucket }, Subject::Cluster).await
+    }
+
+    /// Returns the buckets that this client owns, by name. An administrator gets all.
+    pub async fn list(self) -> Result<Vec<BucketInfo>, ClientError> {
+        all_pages(self.0, Subject::Cluster, |all: &[BucketInfo]| ListBuckets {
+            after: all.last().map(|last| last.name.to_string()),
+        })
+        .await
+    }
+
+    /// Sets how many buckets a user may own.
+    ///
+    /// # Errors
+    /// The user was never added, or this client is no administrator.
+    pub async fn set_limit(self, user: &str, buckets: u32) -> Result<(), ClientError> {
+        self.0.ask_once(&SetBucketLimit { user: user.to_owned(), buckets }, Subject::Cluster).await
+    }
+}

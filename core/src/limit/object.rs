@@ -1,0 +1,32 @@
+//! The limits of buckets, objects and access keys. Where Amazon S3 has the same limit, this is its value.
+
+use std::ops::RangeInclusive;
+
+/// The length of the name of a bucket, in bytes.
+pub const BUCKET_NAME_BYTES: RangeInclusive<usize> = 3..=63;
+/// Maximum size of the lifecycle rules, CORS rules, tags and policy of a bucket together, in bytes.
+pub const BUCKET_SETTINGS_BYTES_MAX: usize = 128 * 1024;
+/// Maximum number of lifecycle rules of a bucket.
+pub const LIFECYCLE_RULES_MAX: usize = 1000;
+/// Maximum number of grants that a bucket policy stands for.
+pub const POLICY_GRANTS_MAX: usize = 64;
+/// Maximum number of parts of a multipart upload.
+pub const PARTS_MAX: u16 = 10_000;
+/// Minimum size of each part except the last one, in bytes.
+pub const PART_BYTES_MIN: u64 = 5 * 1024 * 1024;
+/// A multipart upload that gets no part for this many days is aborted.
+pub const MULTIPART_IDLE_DAYS: u32 = 7;
+/// Maximum number of parts that one log entry frees, and of multipart uploads that it aborts.
+pub const FREED_PARTS_PER_ENTRY_MAX: usize = 256;
+/// Maximum number of rows that one page of a listing of objects passes over, because they are no objects.
+pub const PASSED_KEYS_MAX: usize = 4096;
+/// Maximum number of versions and uploads that one step of the lifecycle checks.
+pub const LIFECYCLE_PAGE_MAX: u32 = 200;
+/// The pause between two passes of the lifecycle through all buckets, in milliseconds.
+pub const LIFECYCLE_PAUSE_MS: u64 = 10 * 60 * 1000;
+/// The length of the id of an access key, in bytes.
+pub const ACCESS_KEY_ID_BYTES: RangeInclusive<usize> = 3..=128;
+/// The length of the secret of an access key, in bytes.
+pub const ACCESS_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
+/// Maximum number of access keys of one user.
+pub const ACCESS_KEYS_PER_USER_MAX: usize = 100;

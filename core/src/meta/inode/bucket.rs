@@ -1,0 +1,45 @@
+//! Finds the bucket that a file is in, and says whether that seals it.
+//!
+//! In a bucket with versioning, no file is edited, linked or moved. So each has one name, and keeps it until it is deleted or
+//! replaced.
+
+use super::mark;
+use crate::id::InodeId;
+use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories};
+use crate::meta::state::{BUCKETS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{BucketInfo, BucketRefusal, Versioning};
+
+/// Returns the bucket with this directory.
+pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo, MetadataError> {
+    Ok(BUCKETS.get(view, directory)?.ok_or(BucketRefusal::NoSuchBucket)?)
+}
+
+/// Returns the bucket among these directories, if there is one with versioning.
+pub fn versioned_among(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Option<BucketInfo>, StateError> {
+    let Some(outermost) = marked.0.iter().rfind(|directory| **directory != InodeId::ROOT) else { return Ok(None) };
+    Ok(BUCKETS.get(view, *outermost)?.filter(|bucket| bucket.versioning != Versioning::Off))
+}
+
+/// Returns the bucket with versioning that a directory of the tree is in, or that it is.
+pub fn versioned_above(tx: &Transaction<'_>, directory: InodeId) -> Result<Option<BucketInfo>, StateError> {
+    if tx.counters.versioned_buckets == 0 {
+        Ok(None)
+    } else {
+        versioned_among(&tx.state, &mark::above(&tx.state, directory)?)
+    }
+}
+
+/// Fails with [`BucketRefusal::Sealed`] if a directory is in a bucket with versioning.
+pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), MetadataError> {
+    versioned_above(tx, directory)?.map_or(Ok(()), |_| Err(BucketRefusal::Sealed.into()))
+}
+
+/// Fails with [`BucketRefusal::Sealed`] if a file is an older version or a part, or is in a bucket with versioning.
+pub fn check_unsealed(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), MetadataError> {
+    match &file.place {
+        InodePlace::Kept(_) => Err(BucketRefusal::Sealed.into()),
+        InodePlace::Linked { first, .. } => check_open(tx, first.directory),
+        InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! Object lock: decides whether a retention or a legal hold protects a version.
+//!
+//! A retention ends when two clocks agree: that of the caller shows its end, and as much cluster time has passed as was left when
+//! it was set. Cluster time does not jump, and what recoveries skip does not count.
+
+use super::trash::RemovalGrace;
+use crate::meta::record::{InodeRecord, ObjectRecord};
+use crate::meta::state::Transaction;
+use crate::meta::table::{MetadataError, StateError};
+use crate::model::{BucketInfo, BucketRefusal, ObjectLock, ObjectRetention, RetentionMode};
+use crate::time::{DAY_MS, WallTime, whole_milliseconds};
+
+/// Returns the cluster time for which a retention lasts at least, in milliseconds.
+fn left_ms(tx: &Transaction<'_>, object: &ObjectRecord) -> Result<u64, StateError> {
+    let (since, length_ms) = object.retained;
+    Ok(length_ms.saturating_sub(whole_milliseconds(RemovalGrace::read(&tx.state, tx.counters.time)?.age(since))))
+}
+
+/// Returns the retention of a version if it has not ended, and the caller does not bypass it.
+fn in_force(
+    tx: &Transaction<'_>,
+    object: &ObjectRecord,
+    bypasses: bool,
+) -> Result<Option<ObjectRetention>, StateError> {
+    let binds = |retention: &ObjectRetention| !bypasses || retention.mode == RetentionMode::Compliance;
+    let Some(retention) = object.lock.retention.filter(binds) else { return Ok(None) };
+    Ok((WallTime::from(tx.request.time) < retention.until || left_ms(tx, object)? > 0).then_some(retention))
+}
+
+/// Fails with [`BucketRefusal::Locked`] if a file is protected. If `bypasses`, a retention in governance mode does not count.
+pub fn check_unlocked(tx: &Transaction<'_>, file: &InodeRecord, bypasses: bool) -> Result<(), MetadataError> {
+    let Some(object) = file.version().and_then(|version| version.object.as_deref()) else { return Ok(()) };
+    let is_locked = object.lock.legal_hold == Some(true) || in_force(tx, object, bypasses)?.is_some();
+    if is_locked { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
+}
+
+/// Sets or removes the retention of a version. One that is in force can only be extended.
+pub fn set(
+    tx: &Transaction<'_>,
+    object: &mut ObjectRecord,
+    retention: Option<ObjectRetention>,
+    bypasses: bool,
+) -> Result<(), MetadataError> {
+    let mut length_ms = retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
+    if let Some(old) = in_force(tx, object, bypasses)? {
+        retention.filter(|new| new.mode == old.mode && new.until >= old.until).ok_or(BucketRefusal::Locked)?;
+        length_ms = length_ms.max(left_ms(tx, object)?);
+    }
+    (object.lock.retention, object.retained) = (retention, (tx.counters.time, length_ms));
+    Ok(())
+}
+
+/// Gives a new version the lock that was `asked` for, or else the default of its bucket.
+pub fn start(
+    tx: &Transaction<'_>,
+    object: &mut ObjectRecord,
+    bucket: Option<&BucketInfo>,
+    asked: ObjectLock,
+) -> Result<(), MetadataError> {
+    let Some(locking) = bucket.and_then(|bucket| bucket.locking) else {
+        return if asked == ObjectLock::default() { Ok(()) } else { Err(BucketRefusal::NoLocking.into()) };
+    };
+    let now = WallTime::from(tx.request.time);
+    let default =
+        locking.default.map(|(mode, it)| ObjectRetention { mode, until: WallTime(now.0 + it.days() * DAY_MS) });
+    object.lock.legal_hold = asked.legal_hold;
+    set(tx, object, asked.retention.or(default), false)
+}

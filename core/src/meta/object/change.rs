@@ -1,0 +1,79 @@
+//! Changes objects without their bytes: creates directories, and sets tags and locks.
+
+use crate::id::InodeId;
+use crate::meta::commit::new_file;
+use crate::meta::inode::requester::Requester;
+use crate::meta::inode::{bucket, inodes, retention};
+use crate::meta::record::{InodeBody, InodeRecord};
+use crate::meta::state::Transaction;
+use crate::meta::table::{MetadataError, StateError};
+use crate::meta::tree::{directory, object, path};
+use crate::model::{
+    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectVersion, PutDirectory, Right, Rights,
+    StoredObject, TAG_ATTRIBUTE, Versioning,
+};
+use crate::refusal::Refusal;
+
+/// Returns the rights of the caller in the directory that has a key, or would get it.
+pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, StateError> {
+    Requester::of(tx)?.in_directory(&tx.state, path::last_directory(&tx.state, &key.path())?)
+}
+
+/// Creates the directory of a key, or replaces its headers, user metadata and tags.
+pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result<StoredObject, MetadataError> {
+    let PutDirectory { key, condition, extended } = request;
+    let bucket = bucket::existing(&tx.state, key.bucket)?;
+    if !key.is_directory {
+        return Err(Refusal::Malformed.into());
+    }
+    object::check_write(&tx.state, key, condition)?;
+    let make = MakeDirectory { path: key.path(), attributes: tx.request.time.into(), is_exclusive: false };
+    let id = match directory::make(tx, &make) {
+        Err(MetadataError::Refused(Refusal::NameExists)) => return Err(Refusal::NameConflict.into()),
+        made => made?.inode,
+    };
+    let mut record = inodes::referred(&tx.state, id)?;
+    record.extended.0.retain(|name, _| !name.starts_with("user.s3."));
+    record.extended.0.extend(extended.0.clone());
+    write(tx, id, record)?;
+    Ok(object::existing(&tx.state, &bucket, key, None)?.stored(&bucket)?)
+}
+
+/// Changes the tags or the lock of a version.
+pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option<ObjectVersion>, MetadataError> {
+    let ChangeObject { key, version, change } = request;
+    let bucket = bucket::existing(&tx.state, key.bucket)?;
+    if !matches!(change, ObjectChange::Tags(_)) {
+        bucket.locking.ok_or(BucketRefusal::NoLocking)?;
+    }
+    let found = object::existing(&tx.state, &bucket, key, *version)?;
+    let changed = (bucket.versioning != Versioning::Off).then(|| found.version());
+    let (id, mut record) = found.inode.ok_or(BucketRefusal::IsMarker)?;
+    let is_manager = rights_above(tx, key)?.has(Right::Manage);
+    match (change, &mut record.body) {
+        (ObjectChange::Tags(tags), _) => {
+            record.extended.0.retain(|name, _| !name.starts_with(TAG_ATTRIBUTE));
+            record
+                .extended
+                .0
+                .extend(tags.iter().map(|(name, value)| (format!("{TAG_ATTRIBUTE}{name}"), value.clone().into())));
+        }
+        (_, InodeBody::Directory(_)) => return Err(Refusal::NotRegularFile.into()),
+        (&ObjectChange::Retention { retention, bypasses_governance }, InodeBody::File(bytes, _)) => {
+            retention::set(tx, bytes.object.get_or_insert_default(), retention, bypasses_governance && is_manager)?;
+        }
+        (&ObjectChange::LegalHold(is_held), InodeBody::File(bytes, _)) => {
+            let was_held = bytes.object.get_or_insert_default().lock.legal_hold.replace(is_held);
+            if was_held == Some(true) && !is_held && !is_manager {
+                return Err(BucketRefusal::Locked.into());
+            }
+        }
+    }
+    write(tx, id, record).map(|()| changed)
+}
+
+fn write(tx: &mut Transaction<'_>, id: InodeId, mut record: InodeRecord) -> Result<(), MetadataError> {
+    new_file::checked_attributes(&record.extended)?;
+    record.touch(tx.request.time);
+    Ok(inodes::put(tx, id, &record)?)
+}

@@ -1,0 +1,75 @@
+//! The expiry of objects and versions.
+
+use super::*;
+use crate::limit::LIFECYCLE_PAGE_MAX;
+
+fn rule() -> LifecycleRule {
+    LifecycleRule { is_enabled: true, ..LifecycleRule::default() }
+}
+
+#[test]
+fn objects_become_versions_and_then_go_with_their_markers() {
+    let mut bucket = Bucket::versioned();
+    let filter = ObjectFilter { prefix: "old".into(), ..ObjectFilter::default() };
+    let expiring = LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(2)), older_version_days: Some(1), ..rule() };
+    let disabled = LifecycleRule { is_enabled: false, expiry: Some(ObjectExpiry::Days(1)), ..rule() };
+    bucket.change(BucketChange::Lifecycle(vec![expiring, disabled])).unwrap();
+    for (key, content) in [("new", 1), ("old", 2), ("old", 3)] {
+        bucket.put(key, content);
+    }
+    let mut after = |milliseconds| {
+        bucket.machine.wait(milliseconds);
+        bucket.expire();
+        bucket.versions().join(" ")
+    };
+    assert_eq!(after(DAY_MS - 1), "new=1 old=3 old=2");
+    assert_eq!(after(1), "new=1 old=3");
+    assert_eq!(after(DAY_MS), "new=1 old=- old=3");
+    assert_eq!(after(DAY_MS), "new=1 old=-");
+    assert_eq!(after(DAY_MS), "new=1");
+}
+
+#[test]
+fn a_pass_reaches_every_version_and_keeps_the_newest() {
+    let mut bucket = Bucket::versioned();
+    bucket.machine.is_checked = false;
+    let keeping = LifecycleRule { older_version_days: Some(1), older_versions_kept: Some(1), ..rule() };
+    bucket.change(BucketChange::Lifecycle(vec![keeping])).unwrap();
+    for key in ["a", "b"] {
+        (0..=LIFECYCLE_PAGE_MAX as u8 + 10).for_each(|content| assert!(bucket.put(key, content).is_some()));
+    }
+    bucket.delete("b", None).unwrap();
+    bucket.machine.is_checked = true;
+    bucket.machine.wait(DAY_MS);
+    bucket.expire();
+    assert_eq!(bucket.versions(), ["a=210", "a=209", "b=-", "b=210"]);
+}
+
+#[test]
+fn the_log_entry_checks_each_object_again() {
+    let mut bucket = Bucket::new();
+    let tags = BTreeMap::from([("kind".to_owned(), "scratch".to_owned())]);
+    let filter = ObjectFilter { tags: tags.clone(), ..ObjectFilter::default() };
+    bucket
+        .change(BucketChange::Lifecycle(vec![LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(1)), ..rule() }]))
+        .unwrap();
+    let tag = |bucket: &mut Bucket, key, tags| {
+        bucket
+            .machine
+            .once(ChangeObject { key: bucket.key(key), version: None, change: ObjectChange::Tags(tags) })
+            .unwrap()
+    };
+    for key in ["expired", "replaced", "untagged"] {
+        bucket.put(key, 1);
+        tag(&mut bucket, key, tags.clone());
+    }
+    bucket.machine.wait(DAY_MS);
+    let command = LifecyclePass::default().advance(&bucket.machine.state, ClusterTime(DAY_MS), START).unwrap().unwrap();
+    assert_eq!(command.versions.len(), 3);
+    bucket.put("replaced", 2);
+    tag(&mut bucket, "replaced", tags);
+    tag(&mut bucket, "untagged", BTreeMap::new());
+    assert_eq!(bucket.machine.apply(command.clone()), Err(Refusal::NotPermitted));
+    bucket.machine.as_admin(|machine| machine.apply(command)).unwrap();
+    assert_eq!(bucket.versions(), ["replaced=2", "untagged=1"]);
+}

@@ -1,0 +1,58 @@
+//! The body of a response that has the bytes of an object.
+
+use crate::error;
+use crate::limit::PIECE_BYTES;
+use crate::memory::TransferPermit;
+use bytes::Bytes;
+use dfs_client::FileReader;
+use futures_util::Stream;
+use s3s::dto::StreamingBlob;
+use s3s::stream::{ByteStream, RemainingLength};
+use s3s::{S3Result, StdError};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+/// Returns the bytes of `reader` as a body. It waits for the first piece, so an unreadable object gets an S3 error.
+///
+/// If a later read fails, the body fails, and the server breaks the connection before the stated length is reached.
+pub(crate) async fn response_body(mut reader: FileReader, permit: TransferPermit) -> S3Result<StreamingBlob> {
+    let first = reader.next_up_to(PIECE_BYTES).await.map_err(error::of_client)?;
+    Ok(StreamingBlob::new(ObjectBytes { first, reader, permit }))
+}
+
+struct ObjectBytes {
+    first: Option<Bytes>,
+    reader: FileReader,
+    permit: TransferPermit,
+}
+
+/// Keeps the memory of a transfer reserved while a piece waits for a slow client.
+struct ReservedPiece {
+    bytes: Bytes,
+    _permit: TransferPermit,
+}
+
+impl AsRef<[u8]> for ReservedPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Stream for ObjectBytes {
+    type Item = Result<Bytes, StdError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = match self.first.take() {
+            Some(first) => Ok(Some(first)),
+            None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),
+        };
+        let next = next.inspect_err(|error| tracing::warn!(%error, "a read failed; breaking the connection"))?;
+        Poll::Ready(next.map(|bytes| Ok(Bytes::from_owner(ReservedPiece { bytes, _permit: self.permit.clone() }))))
+    }
+}
+
+impl ByteStream for ObjectBytes {
+    fn remaining_length(&self) -> RemainingLength {
+        RemainingLength::new_exact(self.first.as_ref().map_or(0, Bytes::len) + self.reader.remaining() as usize)
+    }
+}

@@ -1,0 +1,227 @@
+//! The checksums of the S3 API: computing them, joining those of parts, and their text in headers.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use crc_fast::CrcAlgorithm;
+use dfs_core::wire::metadata::{ChecksumAlgorithm, ChecksumKind, Etag, ObjectChecksum};
+use md5::Md5;
+use sha2::{Digest, Sha256};
+
+/// All algorithms.
+pub(crate) const ALGORITHMS: [ChecksumAlgorithm; 5] = [
+    ChecksumAlgorithm::Crc32,
+    ChecksumAlgorithm::Crc32c,
+    ChecksumAlgorithm::Crc64Nvme,
+    ChecksumAlgorithm::Sha1,
+    ChecksumAlgorithm::Sha256,
+];
+
+/// Returns the name of an algorithm in the API, such as `CRC32`.
+pub(crate) fn name(algorithm: ChecksumAlgorithm) -> &'static str {
+    match algorithm {
+        ChecksumAlgorithm::Crc32 => "CRC32",
+        ChecksumAlgorithm::Crc32c => "CRC32C",
+        ChecksumAlgorithm::Crc64Nvme => "CRC64NVME",
+        ChecksumAlgorithm::Sha1 => "SHA1",
+        ChecksumAlgorithm::Sha256 => "SHA256",
+    }
+}
+
+/// Returns the algorithm with this name, in upper or lower case.
+pub(crate) fn parse(text: &str) -> Option<ChecksumAlgorithm> {
+    ALGORITHMS.into_iter().find(|algorithm| name(*algorithm).eq_ignore_ascii_case(text))
+}
+
+/// Returns the name of the header or trailer that has a checksum.
+pub(crate) fn header(algorithm: ChecksumAlgorithm) -> &'static str {
+    match algorithm {
+        ChecksumAlgorithm::Crc32 => "x-amz-checksum-crc32",
+        ChecksumAlgorithm::Crc32c => "x-amz-checksum-crc32c",
+        ChecksumAlgorithm::Crc64Nvme => "x-amz-checksum-crc64nvme",
+        ChecksumAlgorithm::Sha1 => "x-amz-checksum-sha1",
+        ChecksumAlgorithm::Sha256 => "x-amz-checksum-sha256",
+    }
+}
+
+/// Returns the length of a checksum in bytes.
+fn length(algorithm: ChecksumAlgorithm) -> usize {
+    match algorithm {
+        ChecksumAlgorithm::Crc32 | ChecksumAlgorithm::Crc32c => 4,
+        ChecksumAlgorithm::Crc64Nvme => 8,
+        ChecksumAlgorithm::Sha1 => 20,
+        ChecksumAlgorithm::Sha256 => 32,
+    }
+}
+
+/// Returns a checksum in Base64.
+pub(crate) fn encode(value: &[u8]) -> String {
+    STANDARD.encode(value)
+}
+
+/// Returns the checksum in a Base64 text, if it has the length that the algorithm gives.
+pub(crate) fn decode(algorithm: ChecksumAlgorithm, text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(text).ok().filter(|value| value.len() == length(algorithm))
+}
+
+/// Computes a checksum piece by piece.
+pub(crate) struct Hasher {
+    algorithm: ChecksumAlgorithm,
+    state: HasherState,
+}
+
+enum HasherState {
+    Crc(Box<crc_fast::Digest>),
+    Sha1(Box<ring::digest::Context>),
+    Sha256(Box<Sha256>),
+}
+
+impl Hasher {
+    /// Starts a checksum.
+    pub(crate) fn new(algorithm: ChecksumAlgorithm) -> Hasher {
+        let crc = |algorithm| HasherState::Crc(Box::new(crc_fast::Digest::new(algorithm)));
+        let state = match algorithm {
+            ChecksumAlgorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
+            ChecksumAlgorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
+            ChecksumAlgorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
+            ChecksumAlgorithm::Sha1 => {
+                HasherState::Sha1(Box::new(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY)))
+            }
+            ChecksumAlgorithm::Sha256 => HasherState::Sha256(Box::default()),
+        };
+        Hasher { algorithm, state }
+    }
+
+    /// Adds the next bytes.
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
+        match &mut self.state {
+            HasherState::Crc(crc) => crc_fast::Digest::update(crc, bytes),
+            HasherState::Sha1(sha) => sha.update(bytes),
+            HasherState::Sha256(sha) => sha.update(bytes),
+        }
+    }
+
+    /// Returns the checksum. A CRC is big-endian.
+    pub(crate) fn finish(self) -> Vec<u8> {
+        match self.state {
+            HasherState::Crc(crc) => crc_bytes(self.algorithm, crc_fast::Digest::finalize(&crc)),
+            HasherState::Sha1(sha) => sha.finish().as_ref().to_vec(),
+            HasherState::Sha256(sha) => sha.finalize().to_vec(),
+        }
+    }
+}
+
+fn crc_bytes(algorithm: ChecksumAlgorithm, crc: u64) -> Vec<u8> {
+    crc.to_be_bytes()[8 - length(algorithm)..].to_vec()
+}
+
+/// Returns the checksum of some bytes.
+pub(crate) fn of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Vec<u8> {
+    let mut hasher = Hasher::new(algorithm);
+    hasher.update(bytes);
+    hasher.finish()
+}
+
+/// Returns the checksum of an object from the checksum and the size of each part.
+///
+/// Returns `None` for a SHA of all bytes, which the checksums of the parts do not determine.
+pub(crate) fn of_parts<'a>(
+    kind: ChecksumKind,
+    parts: impl IntoIterator<Item = (&'a [u8], u64)>,
+) -> Option<ObjectChecksum> {
+    if kind.is_composite {
+        let joined: Vec<u8> = parts.into_iter().flat_map(|(value, _)| value).copied().collect();
+        return Some(ObjectChecksum { kind, value: of(kind.algorithm, &joined) });
+    }
+    let field = CrcField::of(kind.algorithm)?;
+    // Most parts have the same size, so the factor is rarely computed again.
+    let (mut crc, mut shift) = (0, (0, field.one));
+    for (value, size) in parts {
+        if shift.0 != size {
+            shift = (size, field.shift(size));
+        }
+        crc = field.multiply(crc, shift.1) ^ value.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+    }
+    Some(ObjectChecksum { kind, value: crc_bytes(kind.algorithm, crc) })
+}
+
+/// Returns the ETag of an object from the MD5 of each part.
+pub(crate) fn etag_of_parts(parts: impl IntoIterator<Item = [u8; 16]>) -> Etag {
+    let (mut md5, mut count) = (Md5::new(), 0_u16);
+    for digest in parts {
+        md5.update(digest);
+        count = count.saturating_add(1);
+    }
+    Etag { digest: md5.finalize().into(), parts: Some(count) }
+}
+
+/// Polynomials modulo that of a CRC. The highest bit is the coefficient of x⁰.
+///
+/// The CRC of `a` followed by `b` is `crc(a) · x^(bits of b) + crc(b)`, because these CRCs start and end with the same mask.
+struct CrcField {
+    polynomial: u64,
+    one: u64,
+}
+
+impl CrcField {
+    fn of(algorithm: ChecksumAlgorithm) -> Option<CrcField> {
+        let polynomial = match algorithm {
+            ChecksumAlgorithm::Crc32 => 0xedb8_8320,
+            ChecksumAlgorithm::Crc32c => 0x82f6_3b78,
+            ChecksumAlgorithm::Crc64Nvme => 0x9a6c_9329_ac4b_c9b5,
+            ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => return None,
+        };
+        Some(CrcField { polynomial, one: 1 << (8 * length(algorithm) - 1) })
+    }
+
+    fn multiply(&self, left: u64, mut right: u64) -> u64 {
+        let (mut product, mut term) = (0, self.one);
+        while term != 0 {
+            product ^= if left & term == 0 { 0 } else { right };
+            right = (right >> 1) ^ if right & 1 == 0 { 0 } else { self.polynomial };
+            term >>= 1;
+        }
+        product
+    }
+
+    /// Returns x to the power of the number of bits in `bytes` bytes.
+    fn shift(&self, mut bytes: u64) -> u64 {
+        let (mut power, mut square) = (self.one, self.one >> 8);
+        while bytes != 0 {
+            if bytes & 1 == 1 {
+                power = self.multiply(power, square);
+            }
+            (square, bytes) = (self.multiply(square, square), bytes >> 1);
+        }
+        power
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_algorithm_gives_its_published_check_value() {
+        let known = ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
+        for (algorithm, start) in ALGORITHMS.into_iter().zip(known) {
+            let value = of(algorithm, b"123456789");
+            let text: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
+            assert!(text.starts_with(start), "{algorithm:?}: {text}");
+            assert_eq!(decode(algorithm, &encode(&value[1..])), None);
+            assert_eq!(decode(algorithm, &encode(&value)), Some(value));
+        }
+    }
+
+    #[test]
+    fn the_crcs_of_parts_give_the_crc_of_all_bytes() {
+        let bytes: Vec<u8> = (0..5000_u32).map(|number| (number % 251) as u8).collect();
+        let parts = [&bytes[..2000], &bytes[2000..4000], &bytes[4000..4001], &[], &bytes[4001..]];
+        for algorithm in ALGORITHMS {
+            let values = parts.map(|part| (of(algorithm, part), part.len() as u64));
+            let kind = ChecksumKind { algorithm, is_composite: false };
+            let joined = of_parts(kind, values.iter().map(|(value, size)| (value.as_slice(), *size)));
+            let expected = name(algorithm).starts_with("CRC").then(|| of(algorithm, &bytes));
+            assert_eq!(joined.map(|checksum| checksum.value), expected, "{algorithm:?}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Converts the errors of the cluster into the error codes of S3.
+//!
+//! The code decides what an SDK does. It retries `InternalError` (500), `SlowDown` and `ServiceUnavailable` (503), and
+//! `RequestTimeout` (400). It reports all others at once. So a failure that can pass by itself gets one of these, and no other does.
+//!
+//! Messages name no node and no address, because callers without a key read them too. The log has the cause.
+
+use dfs_client::ClientError;
+use dfs_core::name::InvalidName;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::BucketRefusal;
+use http::StatusCode;
+use s3s::{S3Error, S3ErrorCode, s3_error};
+use std::fmt::Display;
+
+/// Returns an error with a code that the library does not have, or with another status than its usual one.
+pub(crate) fn custom(code: &'static str, status: StatusCode, message: impl Display) -> S3Error {
+    let code = S3ErrorCode::from_bytes(code.as_bytes()).unwrap_or(S3ErrorCode::InternalError);
+    let mut error = S3Error::with_message(code, message.to_string());
+    error.set_status_code(status);
+    error
+}
+
+/// Converts an error of the client library. If the source of an upload has failed with an [`S3Error`], returns that one.
+pub(crate) fn of_client(error: ClientError) -> S3Error {
+    match error {
+        ClientError::Refused(refusal) => of_refusal(refusal),
+        ClientError::Name(cause) => of_name(cause),
+        ClientError::NotFound { .. } => of_refusal(Refusal::NotFound),
+        ClientError::NameExists { .. } => of_refusal(Refusal::NameExists),
+        ClientError::Replaced { .. } => of_refusal(Refusal::Replaced),
+        ClientError::QuotaExceeded(excess) => of_refusal(Refusal::QuotaExceeded(excess)),
+        ClientError::RangeBeyondEnd(cause) => s3_error!(InvalidRange, "{cause}"),
+        ClientError::TooManyChunks | ClientError::TooLargeForMemory { .. } => s3_error!(EntityTooLarge, "{error}"),
+        ClientError::SourceSize { .. } | ClientError::SourceChanged { .. } => s3_error!(IncompleteBody, "{error}"),
+        ClientError::Source(cause) => match cause.downcast::<S3Error>() {
+            Ok(error) => error,
+            Err(cause) if cause.kind() == std::io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{cause}"),
+            Err(cause) => s3_error!(IncompleteBody, "{cause}"),
+        },
+        ClientError::Unreachable { .. }
+        | ClientError::Unavailable { .. }
+        | ClientError::TooFewNodes { .. }
+        | ClientError::TooFewDomains(_)
+        | ClientError::UploadGone { .. }
+        | ClientError::ChunkUnwritable { .. }
+        | ClientError::ChunkUnreadable { .. }
+        | ClientError::Stopped => unavailable(&error),
+        _ => internal(&error),
+    }
+}
+
+/// Converts a refusal of the cluster.
+pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
+    match refusal {
+        Refusal::Bucket(refusal) => of_bucket(refusal),
+        Refusal::NotFound | Refusal::NotRegularFile => s3_error!(NoSuchKey, "there is no such key"),
+        Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
+        Refusal::AccessDenied { right, .. } => s3_error!(AccessDenied, "access denied: this needs the right `{right}`"),
+        Refusal::NotPermitted | Refusal::NotObserver { .. } => of_bucket(BucketRefusal::Denied),
+        Refusal::NameExists | Refusal::NameConflict | Refusal::NotDirectory | Refusal::DirectoryNotEmpty => {
+            key_conflict("a key cannot be both an object and the directory of other objects")
+        }
+        Refusal::Replaced => s3_error!(ConditionalRequestConflict, "{refusal}"),
+        Refusal::NameTooLong | Refusal::TooDeep => s3_error!(KeyTooLongError, "{refusal}"),
+        Refusal::QuotaExceeded(excess) if excess.used.saturating_add(excess.needed) <= excess.limit => {
+            s3_error!(SlowDown, "unfinished uploads have reserved the rest of a quota; try again later")
+        }
+        // The excess names a directory, which can be above the bucket.
+        Refusal::QuotaExceeded(_) => quota_exceeded("the request would exceed a quota"),
+        Refusal::DisksFull { .. } | Refusal::MetadataFull => {
+            custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, "the disks of the cluster are full")
+        }
+        Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. } | Refusal::TooManyGrants => {
+            s3_error!(InvalidArgument, "{refusal}")
+        }
+        Refusal::Malformed | Refusal::TooLarge | Refusal::CrossesMark | Refusal::TooManyExtents { .. } => {
+            s3_error!(InvalidRequest, "{refusal}")
+        }
+        Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => s3_error!(SlowDown, "{refusal}"),
+        // A new request starts a new upload, with new tokens. `Revoked` is about the certificate of this gateway.
+        Refusal::UploadGone
+        | Refusal::TokenExpired
+        | Refusal::TokenInvalid
+        | Refusal::CopiesLost
+        | Refusal::CopiesConfined
+        | Refusal::CopiesPending { .. }
+        | Refusal::RecoveryNeeded
+        | Refusal::Revoked => unavailable(&refusal),
+        _ if refusal.is_retryable() && refusal != Refusal::Internal => unavailable(&refusal),
+        _ => internal(&refusal),
+    }
+}
+
+/// Converts a refusal by a rule of buckets, objects or access keys.
+pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
+    let code = match refusal {
+        BucketRefusal::NoSuchBucket => S3ErrorCode::NoSuchBucket,
+        BucketRefusal::NameTaken => S3ErrorCode::BucketAlreadyExists,
+        BucketRefusal::AlreadyOwned => S3ErrorCode::BucketAlreadyOwnedByYou,
+        BucketRefusal::TooManyBuckets { .. } => S3ErrorCode::TooManyBuckets,
+        BucketRefusal::NotEmpty => S3ErrorCode::BucketNotEmpty,
+        BucketRefusal::WrongState | BucketRefusal::HasHardLinks => S3ErrorCode::InvalidBucketState,
+        BucketRefusal::Locked | BucketRefusal::Denied => S3ErrorCode::AccessDenied,
+        BucketRefusal::NoSuchVersion => S3ErrorCode::NoSuchVersion,
+        BucketRefusal::IsMarker => S3ErrorCode::MethodNotAllowed,
+        BucketRefusal::ConditionFailed => S3ErrorCode::PreconditionFailed,
+        BucketRefusal::NoSuchUpload => S3ErrorCode::NoSuchUpload,
+        BucketRefusal::InvalidPart(_) => S3ErrorCode::InvalidPart,
+        BucketRefusal::PartOrder => S3ErrorCode::InvalidPartOrder,
+        BucketRefusal::PartTooSmall(_) => S3ErrorCode::EntityTooSmall,
+        BucketRefusal::NoSuchAccessKey | BucketRefusal::SecretLost => S3ErrorCode::InvalidAccessKeyId,
+        BucketRefusal::IsBucket
+        | BucketRefusal::Sealed
+        | BucketRefusal::NoLocking
+        | BucketRefusal::SettingsTooLarge
+        | BucketRefusal::AccessKeyExists
+        | BucketRefusal::TooManyAccessKeys => S3ErrorCode::InvalidRequest,
+        BucketRefusal::Conflict(_) => return key_conflict(refusal),
+        BucketRefusal::NoRoom => return quota_exceeded(refusal),
+    };
+    S3Error::with_message(code, refusal.to_string())
+}
+
+/// Converts the reason why no file can have a key as its name.
+pub(crate) fn of_name(cause: InvalidName) -> S3Error {
+    match cause {
+        InvalidName::TooLong | InvalidName::ComponentTooLong | InvalidName::TooDeep => {
+            s3_error!(KeyTooLongError, "{cause}")
+        }
+        _ => s3_error!(InvalidArgument, "a key is the name of a file, and {cause}"),
+    }
+}
+
+fn key_conflict(message: impl Display) -> S3Error {
+    custom("KeyConflict", StatusCode::CONFLICT, message)
+}
+
+fn quota_exceeded(message: impl Display) -> S3Error {
+    custom("QuotaExceeded", StatusCode::FORBIDDEN, message)
+}
+
+fn unavailable(cause: &dyn Display) -> S3Error {
+    tracing::warn!(%cause, "the cluster cannot serve a request now");
+    s3_error!(ServiceUnavailable, "the cluster cannot serve the request now; try again")
+}
+
+fn internal(cause: &dyn Display) -> S3Error {
+    tracing::error!(%cause, "a request has failed");
+    s3_error!(InternalError, "internal error; see the log of the gateway")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dfs_client::InodeId;
+    use dfs_core::wire::metadata::{QuotaExcess, QuotaKind, Right};
+
+    fn status(refusal: impl Into<Refusal>) -> Option<u16> {
+        of_client(ClientError::Refused(refusal.into())).status_code().map(|status| status.as_u16())
+    }
+
+    #[test]
+    fn only_failures_that_can_pass_are_retried() {
+        let passing = [Refusal::Unavailable, Refusal::Overloaded, Refusal::TrashFull, Refusal::CopiesLost];
+        assert_eq!(passing.map(status), [Some(503); 4]);
+        assert_eq!(status(Refusal::OutcomeUnknown), Some(500));
+        assert_eq!(status(Refusal::DisksFull { full: 2, nodes: 3 }), Some(507));
+        assert_eq!(
+            status(Refusal::AccessDenied { user: "a".into(), right: Right::Read, name: b"b"[..].into() }),
+            Some(403)
+        );
+        assert_eq!([Refusal::NameConflict, Refusal::DirectoryGone].map(status), [Some(409), Some(404)]);
+        assert_eq!([BucketRefusal::Locked, BucketRefusal::NoRoom].map(status), [Some(403); 2]);
+    }
+
+    #[test]
+    fn a_quota_that_only_other_uploads_fill_is_worth_a_retry() {
+        let excess = |used| {
+            let (inode, directory, kind) = (InodeId::ROOT, b"b"[..].into(), QuotaKind::Bytes);
+            let excess = QuotaExcess { inode, directory, kind, limit: 100, used, reserved: 50, needed: 60 };
+            status(Refusal::QuotaExceeded(excess.into()))
+        };
+        assert_eq!([40, 41].map(excess), [Some(503), Some(403)]);
+    }
+
+    #[test]
+    fn the_error_of_a_body_keeps_its_code() {
+        let error = of_client(ClientError::Source(std::io::Error::other(s3_error!(BadDigest))));
+        assert_eq!(error.code(), &S3ErrorCode::BadDigest);
+    }
+}

@@ -1,0 +1,220 @@
+//! Sees each request before s3s does, and closes the holes of its version 0.14.1.
+//!
+//! | s3s 0.14.1 | the guard |
+//! |---|---|
+//! | accepts `x-amz-*` headers that are not signed | refuses them, except `x-amz-content-sha256` |
+//! | skips headers that are repeated or not UTF-8 | refuses them where that would skip a check |
+//! | accepts Signature Version 2, which need not expire | refuses it |
+//! | accepts presigned URLs of any lifetime | allows seven days |
+//! | ignores the `x-amz-*` parameters of a presigned URL | turns them into headers |
+//! | stores the framing of `aws-chunked` unless a header signs the request | refuses that |
+//! | reads a form into memory before it checks the policy | bounds size, time and the memory of each user: [`form`] |
+//! | compares only the first of a list of content types with the policy of a form | compares each |
+//! | holds each chunk whole, and accepts a body that ends between two | cuts or bounds chunks, and requires the last: [`chunk`] |
+//! | fails with 500 if an empty body has another SHA-256 | responds with 400 |
+//! | compares no digest of an XML body | compares them, and bounds the body: [`input`] |
+//!
+//! The digests of objects are compared in [`crate::body`].
+
+mod chunk;
+mod form;
+mod input;
+
+pub(crate) use form::{Form, FormExtras};
+pub(crate) use input::{BodyUse, RequestInput};
+
+use crate::body::sha256_mismatch;
+use crate::error;
+use crate::limit::PRESIGNED_SECONDS_MAX;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use percent_encoding::percent_decode_str;
+use s3s::{S3Error, S3Result, s3_error};
+use std::collections::BTreeSet;
+
+const CONTENT_SHA256: &str = "x-amz-content-sha256";
+const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
+/// s3s treats these headers as absent if they are repeated or not UTF-8.
+const SINGLE_HEADERS: [&str; 8] = [
+    "authorization",
+    "content-md5",
+    "content-type",
+    "host",
+    CONTENT_SHA256,
+    "x-amz-date",
+    DECODED_LENGTH,
+    "x-amz-trailer",
+];
+/// The parameters of a presigned URL that stand for no header.
+const SIGNATURE_PARAMETERS: [&str; 8] = [
+    "x-amz-algorithm",
+    CONTENT_SHA256,
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-security-token",
+    "x-amz-signature",
+    "x-amz-signedheaders",
+];
+
+/// How the body of a request is encoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Framing {
+    /// As it is.
+    Plain,
+    /// As `multipart/form-data`.
+    Form,
+    /// As `aws-chunked`.
+    Chunked {
+        /// True if each chunk has a signature.
+        is_signed: bool,
+        /// The number of bytes in all chunks.
+        length: u64,
+    },
+}
+
+/// Checks the head of a request, and returns the framing of its body.
+pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
+    let headers = &request.headers;
+    for name in SINGLE_HEADERS {
+        let mut values = headers.get_all(name).iter();
+        if values.next().is_some_and(|first| !is_utf8(first) || values.next().is_some()) {
+            return Err(s3_error!(InvalidArgument, "the header {name} must appear once, and in UTF-8"));
+        }
+    }
+    let query = Query::of(request.uri.query().unwrap_or_default());
+    let (has_header, has_query) = (headers.contains_key(header::AUTHORIZATION), query.has("X-Amz-Signature"));
+    if query.has("Signature") {
+        return Err(version_2());
+    }
+    let content_type = text(headers, "content-type").unwrap_or_default().to_ascii_lowercase();
+    let is_form = request.method == Method::POST && content_type.starts_with("multipart/form-data");
+    if u8::from(has_header) + u8::from(has_query) + u8::from(is_form) > 1 {
+        return Err(s3_error!(InvalidArgument, "a request is signed in its header, its query or its form, not in two"));
+    }
+    if let Some(authorization) = text(headers, "authorization") {
+        check_signed_headers(headers, signed_headers_of(authorization)?)?;
+    } else if has_query {
+        check_signed_headers(headers, query.signed_headers()?)?;
+        query.add_headers(&mut request.headers)?;
+    }
+    let is_other_digest = |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
+    let headers = &request.headers;
+    let is_empty = text(headers, "content-length").is_some_and(|length| length.parse() == Ok(0));
+    if is_empty && text(headers, CONTENT_SHA256).is_some_and(is_other_digest) {
+        return Err(sha256_mismatch());
+    }
+    if is_form { Ok(Framing::Form) } else { framing(headers, has_header) }
+}
+
+/// Returns the error for a request with Signature Version 2.
+pub(crate) fn version_2() -> S3Error {
+    s3_error!(InvalidRequest, "this kind of signature is not supported; use AWS4-HMAC-SHA256 (Signature Version 4)")
+}
+
+fn is_utf8(value: &HeaderValue) -> bool {
+    str::from_utf8(value.as_bytes()).is_ok()
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+/// Returns the list of signed headers. The grammar is stricter than that of s3s, so both find the same list.
+fn signed_headers_of(authorization: &str) -> S3Result<&str> {
+    let malformed = || s3_error!(AuthorizationHeaderMalformed, "the header Authorization is malformed");
+    let fields = authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(version_2)?;
+    let fields: Vec<&str> = fields.splitn(4, ',').map(str::trim_ascii_start).collect();
+    let [credential, signed, _] = fields[..] else { return Err(malformed()) };
+    let credential = credential.strip_prefix("Credential=").filter(|credential| is_for_s3(credential));
+    credential.and(signed.strip_prefix("SignedHeaders=")).ok_or_else(malformed)
+}
+
+/// s3s also accepts signatures for the service STS, whose bodies it treats differently.
+fn is_for_s3(credential: &str) -> bool {
+    credential.split('/').skip(3).eq(["s3", "aws4_request"])
+}
+
+fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
+    let mut signed = BTreeSet::new();
+    // s3s copies the value for each time that its name is listed.
+    if !list.split(';').all(|name| signed.insert(name)) || !signed.contains("host") {
+        return Err(s3_error!(AccessDenied, "the signed headers must include host, and no header twice"));
+    }
+    for (name, value) in headers {
+        let (name, is_signed) = (name.as_str(), signed.contains(name.as_str()));
+        if is_signed && !is_utf8(value) {
+            return Err(s3_error!(InvalidArgument, "the signed header {name} is not UTF-8"));
+        }
+        if !is_signed && name.starts_with("x-amz-") && name != CONTENT_SHA256 {
+            return Err(s3_error!(AccessDenied, "the header {name} is not signed"));
+        }
+    }
+    Ok(())
+}
+
+fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> {
+    let payload = text(headers, CONTENT_SHA256).and_then(|payload| payload.strip_prefix("STREAMING-"));
+    if payload.is_none() && !headers.contains_key(DECODED_LENGTH) && !headers.contains_key("x-amz-trailer") {
+        return Ok(Framing::Plain);
+    }
+    let Some(payload) = payload.filter(|_| is_signed_in_header) else {
+        return Err(s3_error!(NotImplemented, "aws-chunked needs a STREAMING payload and the header Authorization"));
+    };
+    let length = text(headers, DECODED_LENGTH).and_then(|length| length.parse().ok());
+    let length = length.ok_or_else(|| s3_error!(MissingContentLength, "the header {DECODED_LENGTH} is missing"))?;
+    Ok(Framing::Chunked { is_signed: payload != "UNSIGNED-PAYLOAD-TRAILER", length })
+}
+
+/// The parameters of a URL, decoded as s3s decodes them.
+struct Query(Vec<(String, String)>);
+
+impl Query {
+    fn of(query: &str) -> Query {
+        let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+        let pairs = query.split('&').filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        Query(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+    }
+
+    fn has(&self, wanted: &str) -> bool {
+        self.0.iter().any(|(name, _)| name == wanted)
+    }
+
+    fn only(&self, wanted: &str) -> S3Result<&str> {
+        let mut values = self.0.iter().filter(|(name, _)| name == wanted).map(|(_, value)| value.as_str());
+        let value = values.next().filter(|_| values.next().is_none());
+        value.ok_or_else(|| malformed_query(&format!("a presigned URL has {wanted} once")))
+    }
+
+    /// Checks the scope and the lifetime of a presigned URL, and returns its list of signed headers.
+    fn signed_headers(&self) -> S3Result<&str> {
+        if !is_for_s3(self.only("X-Amz-Credential")?) {
+            return Err(malformed_query("X-Amz-Credential is not for the service s3"));
+        }
+        if !self.only("X-Amz-Expires")?.parse().is_ok_and(|seconds| (1..=PRESIGNED_SECONDS_MAX).contains(&seconds)) {
+            return Err(s3_error!(AccessDenied, "X-Amz-Expires must be from 1 to {PRESIGNED_SECONDS_MAX} seconds"));
+        }
+        self.only("X-Amz-SignedHeaders")
+    }
+
+    /// Some SDKs move headers into the query when they presign. The signature covers them there.
+    fn add_headers(&self, headers: &mut HeaderMap) -> S3Result<()> {
+        for (name, value) in &self.0 {
+            let name = name.to_ascii_lowercase();
+            // The JavaScript SDK adds the CRC of an empty body, because it does not know the real one.
+            let is_placeholder = (name.as_str(), value.as_str()) == ("x-amz-checksum-crc32", "AAAAAA==");
+            if name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str()) && !is_placeholder {
+                let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
+                let added = header.and_then(|(name, value)| Some(headers.try_entry(name).ok()?.or_insert(value)));
+                added.ok_or_else(|| malformed_query("an x-amz parameter is no valid header"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn malformed_query(message: &str) -> S3Error {
+    error::custom("AuthorizationQueryParametersError", StatusCode::BAD_REQUEST, message)
+}

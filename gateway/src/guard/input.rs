@@ -1,0 +1,269 @@
+//! The body of a request between the connection and s3s. It is bounded in size and time.
+//!
+//! s3s hides the errors of a body behind its own. So the first one is kept here, and becomes the response.
+
+use super::chunk::ChunkFilter;
+use super::{Form, Framing};
+use crate::body::{ExpectedDigests, incomplete};
+use crate::context::Context;
+use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, STALL};
+use crate::memory::TransferPermit;
+use crate::pool::PoolPermit;
+use bytes::Bytes;
+use dfs_transport::lock::Mutex;
+use futures_util::stream::{BoxStream, StreamExt, iter, try_unfold};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use s3s::{S3Error, S3Result, s3_error};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{self, Poll};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A parsed document needs up to this many times its size.
+const DOCUMENT_GROWTH: u64 = 4;
+/// s3s fails if a piece of 64 KiB follows one that ends like the start of a form's boundary.
+const FORM_PIECE_BYTES: usize = 32 * 1024;
+
+/// The body of one request.
+pub(crate) struct RequestInput {
+    /// The value of `Content-Length`.
+    length: Option<u64>,
+    has_ended: AtomicBool,
+    received: AtomicU64,
+    state: Mutex<InputState>,
+}
+
+#[derive(Default)]
+struct InputState {
+    /// The connection, and the bytes that it has delivered too early. Absent once s3s has begun to read.
+    body: Option<(Incoming, Bytes)>,
+    usage: Option<(Context, BodyUse)>,
+    fault: Option<S3Error>,
+    /// The memory of a document, for as long as the request runs.
+    permit: Option<TransferPermit>,
+    /// The same for a form.
+    form_permit: Option<PoolPermit>,
+}
+
+/// What an operation does with the body of its request.
+pub(crate) enum BodyUse {
+    /// It stores the bytes while they arrive.
+    Object,
+    /// They are the rest of a form, which s3s collects in memory.
+    Form,
+    /// It parses them in memory, if it reads them at all.
+    Document(S3Result<ExpectedDigests>),
+}
+
+impl RequestInput {
+    /// Takes the body of a request.
+    pub(crate) fn new(body: Incoming) -> Arc<RequestInput> {
+        Arc::new(RequestInput {
+            length: body.size_hint().exact(),
+            has_ended: body.is_end_stream().into(),
+            received: AtomicU64::new(0),
+            state: Mutex::new(InputState { body: Some((body, Bytes::new())), ..InputState::default() }),
+        })
+    }
+
+    /// Allows reading, once the signature is checked and the operation is known.
+    pub(crate) fn admit(&self, context: Context, usage: BodyUse) {
+        self.state.lock().usage = Some((context, usage));
+    }
+
+    /// Returns true if s3s has read nothing, so the request can be executed again.
+    pub(crate) fn is_untouched(&self) -> bool {
+        self.state.lock().body.is_some()
+    }
+
+    /// Returns true if the connection has no more bytes of this body.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of bytes that were read.
+    pub(crate) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// Returns why the body has failed, if it has.
+    pub(crate) fn take_fault(&self) -> Option<S3Error> {
+        self.state.lock().fault.take()
+    }
+
+    /// Returns a body for s3s. It takes the bytes only when s3s asks for the first ones, or for more than the beginning of a form.
+    pub(crate) fn body(self: &Arc<Self>, framing: Framing, form: Option<&Form>) -> s3s::Body {
+        let pieces = try_unfold((Arc::clone(self), None), move |(input, flow): (_, Option<BodyFlow>)| async move {
+            let next = async {
+                let mut flow = match flow {
+                    Some(flow) => flow,
+                    None => input.begin(framing).await?,
+                };
+                Ok((flow.next().await?, flow))
+            };
+            match next.await {
+                Ok((piece, flow)) => Ok((!piece.is_empty()).then(|| (piece, (input, Some(flow))))),
+                Err(fault) => {
+                    input.state.lock().fault = Some(fault);
+                    Err(io::Error::from(io::ErrorKind::InvalidData))
+                }
+            }
+        });
+        let beginning = iter(form.map(|form| Ok(form.beginning.clone())));
+        s3s::Body::http_body_unsync(GuardedBody { pieces: beginning.chain(pieces).boxed(), length: self.length })
+    }
+
+    pub(super) fn reader(self: &Arc<Self>) -> S3Result<InputReader> {
+        let (body, rest) =
+            self.state.lock().body.take().ok_or_else(|| s3_error!(InternalError, "the body was read twice"))?;
+        Ok(InputReader { input: Arc::clone(self), body, rest })
+    }
+
+    async fn begin(self: &Arc<Self>, framing: Framing) -> S3Result<BodyFlow> {
+        let (context, usage) = self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
+        let mut reader = self.reader()?;
+        match (usage, framing) {
+            (BodyUse::Object, Framing::Chunked { is_signed, length }) => {
+                Ok(BodyFlow::Chunked(ChunkFilter::new(reader, context, is_signed, length)))
+            }
+            (BodyUse::Object, _) => Ok(BodyFlow::Plain(reader)),
+            (_, Framing::Chunked { .. }) => Err(s3_error!(NotImplemented, "only objects and parts can be aws-chunked")),
+            (BodyUse::Form, _) => {
+                let length = self.length.unwrap_or(0) as usize;
+                let permit = context.gateway().forms.take(context.user(), length as u32).await?;
+                self.state.lock().form_permit = Some(permit);
+                Ok(BodyFlow::Form(reader.buffer(length.saturating_sub(FORM_FIELDS_BYTES_MAX)).await?))
+            }
+            (BodyUse::Document(expected), _) => {
+                let (expected, length) = (expected?, self.length.unwrap_or(0));
+                if length > DOCUMENT_BYTES_MAX as u64 {
+                    return Err(s3_error!(MaxMessageLengthExceeded, "the body may have {DOCUMENT_BYTES_MAX} bytes"));
+                }
+                let permit = context.reserve_whole(length * DOCUMENT_GROWTH).await?;
+                self.state.lock().permit = Some(permit);
+                let (document, mut hasher) = (reader.whole().await?, expected.hasher());
+                hasher.update(&document);
+                expected.check(hasher, None)?;
+                Ok(BodyFlow::Document(document))
+            }
+        }
+    }
+}
+
+enum BodyFlow {
+    Plain(InputReader),
+    Chunked(ChunkFilter),
+    Form(Bytes),
+    Document(Bytes),
+}
+
+impl BodyFlow {
+    /// Returns the next bytes, or none at the end.
+    async fn next(&mut self) -> S3Result<Bytes> {
+        match self {
+            BodyFlow::Plain(reader) => reader.up_to(usize::MAX).await,
+            BodyFlow::Chunked(filter) => filter.next().await,
+            BodyFlow::Form(rest) => Ok(rest.split_to(FORM_PIECE_BYTES.min(rest.len()))),
+            BodyFlow::Document(document) => Ok(std::mem::take(document)),
+        }
+    }
+}
+
+struct GuardedBody {
+    pieces: BoxStream<'static, io::Result<Bytes>>,
+    length: Option<u64>,
+}
+
+impl Body for GuardedBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.pieces.poll_next_unpin(cx).map_ok(|piece| {
+            self.length = self.length.map(|length| length.saturating_sub(piece.len() as u64));
+            Frame::data(piece)
+        })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.length.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+/// Reads a body from its connection. Each method fails if the client stalls or hangs up.
+pub(super) struct InputReader {
+    input: Arc<RequestInput>,
+    body: Incoming,
+    rest: Bytes,
+}
+
+fn too_slow() -> S3Error {
+    s3_error!(RequestTimeout, "the body arrives too slowly")
+}
+
+impl InputReader {
+    /// Returns the stated length of the body.
+    pub(super) fn length(&self) -> Option<u64> {
+        self.input.length
+    }
+
+    /// Returns the next bytes: at least one and at most `max`, or none at the end.
+    pub(super) async fn up_to(&mut self, max: usize) -> S3Result<Bytes> {
+        while self.rest.is_empty() && !self.input.has_ended() {
+            let next = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx));
+            let frame = timeout(STALL, next).await.map_err(|_| too_slow())?.transpose().map_err(|_| incomplete())?;
+            self.input.has_ended.store(frame.is_none() || self.body.is_end_stream(), Ordering::Relaxed);
+            self.rest = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
+            self.input.received.fetch_add(self.rest.len() as u64, Ordering::Relaxed);
+        }
+        Ok(self.rest.split_to(max.min(self.rest.len())))
+    }
+
+    /// Copies the next `length` bytes into one piece.
+    pub(super) async fn exactly(&mut self, length: usize) -> S3Result<Bytes> {
+        let mut piece = Vec::with_capacity(length);
+        while piece.len() < length {
+            match self.up_to(length - piece.len()).await? {
+                bytes if bytes.is_empty() => return Err(incomplete()),
+                bytes => piece.extend_from_slice(&bytes),
+            }
+        }
+        Ok(piece.into())
+    }
+
+    /// Returns the next line without its CRLF. Fails if it has more than `max` bytes.
+    pub(super) async fn line(&mut self, max: usize) -> S3Result<Vec<u8>> {
+        let mut line = Vec::new();
+        while !line.ends_with(b"\r\n") {
+            let wanted = self.rest.iter().take(max).position(|byte| *byte == b'\n').map_or(1, |end| end + 1);
+            match self.up_to(wanted).await? {
+                bytes if bytes.is_empty() || line.len() + bytes.len() > max + 2 => return Err(incomplete()),
+                bytes => line.extend_from_slice(&bytes),
+            }
+        }
+        line.truncate(line.len() - 2);
+        Ok(line)
+    }
+
+    /// Copies the next `length` bytes into one piece, within a time limit. A slow client must not hold that memory for long.
+    pub(super) async fn buffer(&mut self, length: usize) -> S3Result<Bytes> {
+        let time = STALL + Duration::from_secs(length as u64 / BUFFERED_RATE_MIN);
+        timeout(time, self.exactly(length)).await.map_err(|_| too_slow())?
+    }
+
+    /// Reads the whole body. The caller has checked its length.
+    async fn whole(&mut self) -> S3Result<Bytes> {
+        let bytes = self.buffer(self.length().unwrap_or(0) as usize).await?;
+        if self.up_to(1).await?.is_empty() { Ok(bytes) } else { Err(s3_error!(MissingContentLength)) }
+    }
+
+    /// Leaves the rest of the body to the next reader.
+    pub(super) fn put_back(self) {
+        self.input.state.lock().body = Some((self.body, self.rest));
+    }
+}

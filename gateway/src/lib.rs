@@ -1,0 +1,40 @@
+//! The S3 gateway: it serves the files of a cluster as objects, over HTTP or HTTPS.
+//!
+//! A request passes these modules in order:
+//!
+//! 1. `server` accepts the connection, and ends it if it stalls.
+//! 2. `guard` refuses what the library s3s would wrongly accept, and bounds the body.
+//! 3. s3s parses the request and checks its signature, with a secret from `keys`.
+//! 4. `admission` gives the request its [`Context`], and `operation` executes it in the name of the signer.
+//! 5. `exchange` completes the response, and `access_log` records it.
+//!
+//! `limit` lists all bounds. Deliberately absent: state that outlives the process, and checks of rights, which the metadata
+//! leader makes for each request.
+
+mod access_log;
+mod admission;
+mod body;
+mod checksum;
+mod context;
+mod cors;
+mod error;
+mod exchange;
+mod gateway;
+mod guard;
+mod health;
+mod host;
+mod keys;
+mod limit;
+mod memory;
+mod metrics;
+mod operation;
+mod pool;
+mod server;
+mod tls;
+
+pub use access_log::ACCESS_TARGET;
+pub use context::Context;
+pub use gateway::{Gateway, GatewayOptions, client_settings};
+pub use operation::Operations;
+pub use server::Server;
+pub use tls::{TlsCertificate, TlsError, TlsFiles};

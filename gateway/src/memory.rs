@@ -1,0 +1,64 @@
+//! The memory of transfers, which all requests to a gateway share.
+
+use crate::limit::{FREE_BYTES, TRANSFER_CHUNKS_MAX};
+use crate::pool::{Pool, PoolPermit};
+use dfs_client::{ChunkSize, DownloadRequest, StageRequest, TransferMemory};
+use dfs_core::wire::metadata::UploadTarget;
+use s3s::S3Result;
+use std::sync::Arc;
+
+/// The unit of the pool, in bytes.
+const PAGE_BYTES: u64 = 4096;
+
+/// The limit on the bytes that requests have in memory.
+pub(crate) struct GatewayMemory(Pool);
+
+/// Memory for one transfer. It is free again when the last clone is dropped.
+#[derive(Clone)]
+pub(crate) struct TransferPermit {
+    bytes: u64,
+    _reserved: Option<Arc<PoolPermit>>,
+}
+
+fn pages(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(PAGE_BYTES)).unwrap_or(u32::MAX)
+}
+
+impl GatewayMemory {
+    /// Creates a limit of this many bytes.
+    pub(crate) fn new(bytes: u64) -> GatewayMemory {
+        GatewayMemory(Pool::new(pages(bytes)))
+    }
+
+    /// Returns the number of reserved bytes.
+    pub(crate) fn used(&self) -> u64 {
+        self.0.used() * PAGE_BYTES
+    }
+
+    /// Reserves memory for a transfer of `size` bytes: one chunk, and more while plenty is free.
+    pub(crate) async fn reserve(&self, user: Option<&str>, size: u64, chunk_bytes: u64) -> S3Result<TransferPermit> {
+        if size <= FREE_BYTES {
+            return Ok(TransferPermit { bytes: size, _reserved: None });
+        }
+        let chunk = size.min(chunk_bytes);
+        let mut reserved = self.0.take(user, pages(chunk)).await?;
+        let further = reserved.grow(pages(chunk), size.div_ceil(chunk).min(TRANSFER_CHUNKS_MAX) as u32 - 1);
+        Ok(TransferPermit { bytes: chunk * u64::from(1 + further), _reserved: Some(Arc::new(reserved)) })
+    }
+}
+
+impl TransferPermit {
+    fn memory(&self) -> Option<TransferMemory> {
+        Some(TransferMemory::new(self.bytes as usize))
+    }
+
+    /// Returns the options of a download that stays within this memory.
+    pub(crate) fn download_request(&self) -> DownloadRequest {
+        DownloadRequest { memory: self.memory(), ..DownloadRequest::default() }
+    }
+
+    /// Returns the options of an upload that stays within this memory. Its chunks have the default [`ChunkSize`].
+    pub(crate) fn stage_request(&self, target: UploadTarget) -> StageRequest<'static> {
+        StageRequest { memory: self.memory(), chunk_size: ChunkSize::default(), ..StageRequest::new(target) }
+    }
+}

@@ -1,0 +1,60 @@
+//! The metrics of a gateway, for Prometheus. No label has a value that a client chooses.
+
+use crate::gateway::Gateway;
+use prometheus_client::encoding::text;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+use std::time::Duration;
+
+type Labels<const N: usize> = [(&'static str, String); N];
+
+/// The counters that requests and connections update.
+pub(crate) struct Metrics {
+    requests: Family<Labels<2>, Counter>,
+    durations: Family<Labels<1>, Histogram>,
+    received: Counter,
+    sent: Counter,
+    /// The number of open connections.
+    pub(crate) connections: Gauge,
+}
+
+impl Metrics {
+    /// Creates metrics that are all zero.
+    pub(crate) fn new() -> Metrics {
+        Metrics {
+            requests: Family::default(),
+            durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 4.0, 10))),
+            received: Counter::default(),
+            sent: Counter::default(),
+            connections: Gauge::default(),
+        }
+    }
+
+    /// Counts a finished request, with the bytes of its body and of its response.
+    pub(crate) fn count(&self, operation: &str, status: u16, duration: Duration, (received, sent): (u64, u64)) {
+        self.requests.get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())]).inc();
+        self.durations.get_or_create(&[("operation", operation.to_owned())]).observe(duration.as_secs_f64());
+        self.received.inc_by(received);
+        self.sent.inc_by(sent);
+    }
+}
+
+/// Returns all metrics of a gateway in the OpenMetrics text format.
+pub(crate) fn encode(gateway: &Gateway) -> String {
+    let (metrics, mut registry) = (&gateway.metrics, Registry::with_prefix("dfs_s3"));
+    let gauge = |value: u64| ConstGauge::new(value as i64);
+    registry.register("requests", "Finished requests by operation and HTTP status", metrics.requests.clone());
+    registry.register("request_duration_seconds", "Time until the end of the response", metrics.durations.clone());
+    registry.register("received_bytes", "Bytes in the bodies of finished requests", metrics.received.clone());
+    registry.register("sent_bytes", "Bytes in the bodies of finished responses", metrics.sent.clone());
+    registry.register("connections", "Open connections", metrics.connections.clone());
+    registry.register("running_requests", "Requests that are being served", gauge(gateway.requests.used()));
+    registry.register("reserved_memory_bytes", "Memory that transfers have reserved", gauge(gateway.memory.used()));
+    registry.register("key_fetches", "Requests to the leader for access keys", gateway.keys.fetches.clone());
+    let mut encoded = String::new();
+    text::encode(&mut encoded, &registry).expect("a string takes any text");
+    encoded
+}

@@ -1,0 +1,222 @@
+//! Creates, lists and deletes buckets, and serves their versioning and their tags.
+
+use super::Operations;
+use super::acl::{AclHeaders, owner};
+use super::unsupported::admit;
+use crate::error;
+use dfs_core::wire::metadata::{
+    BucketChange, BucketDetails, BucketRefusal, CreateBucket, Principal, Right, Rights, Versioning,
+};
+use s3s::dto::{self, BucketVersioningStatus};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+/// The first region of Amazon S3. Clients expect no location for it, and that its buckets can be created twice.
+const FIRST_REGION: &str = "us-east-1";
+// These limits are those of Amazon S3.
+const LISTED_BUCKETS_MAX: usize = 10_000;
+const TAGS_MAX: usize = 50;
+const TAG_KEY_CHARACTERS_MAX: usize = 128;
+const TAG_VALUE_CHARACTERS_MAX: usize = 256;
+
+impl Operations {
+    pub(super) async fn create_bucket(
+        &self,
+        request: S3Request<dto::CreateBucketInput>,
+    ) -> S3Result<S3Response<dto::CreateBucketOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        if context.user().is_none() {
+            return Err(s3_error!(AccessDenied, "creating a bucket needs an access key"));
+        }
+        let name = input.bucket.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
+        check_kind(input, context.region())?;
+        let headers = AclHeaders {
+            canned: input.acl.as_ref().map(|acl| acl.as_str()),
+            full_control: input.grant_full_control.as_deref(),
+            read: input.grant_read.as_deref(),
+            read_acp: input.grant_read_acp.as_deref(),
+            write: input.grant_write.as_deref(),
+            write_acp: input.grant_write_acp.as_deref(),
+        };
+        let has_locking = input.object_lock_enabled_for_bucket == Some(true);
+        let create = CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
+        if let Err(cause) = context.client().buckets().create(&create).await {
+            let is_repeated = cause.bucket_refusal() == Some(&BucketRefusal::AlreadyOwned)
+                && context.region() == FIRST_REGION
+                && context.bucket_details(&input.bucket).await.is_ok_and(|existing| is_as_requested(existing, create));
+            if !is_repeated {
+                return Err(error::of_client(cause));
+            }
+        }
+        context.forget_bucket(&input.bucket);
+        Ok(S3Response::new(dto::CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }))
+    }
+
+    pub(super) async fn delete_bucket(
+        &self,
+        request: S3Request<dto::DeleteBucketInput>,
+    ) -> S3Result<S3Response<dto::DeleteBucketOutput>> {
+        let (context, name) = (admit(&request)?, &request.input.bucket);
+        let bucket = context.find_bucket(name).await?.info.directory;
+        context.client().buckets().remove(bucket, false).await.map_err(error::of_client)?;
+        context.forget_bucket(name);
+        Ok(S3Response::new(dto::DeleteBucketOutput {}))
+    }
+
+    pub(super) async fn head_bucket(
+        &self,
+        request: S3Request<dto::HeadBucketInput>,
+    ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
+        let context = admit(&request)?;
+        if !context.find_bucket(&request.input.bucket).await?.rights.has(Right::List) {
+            return Err(error::of_bucket(BucketRefusal::Denied));
+        }
+        Ok(S3Response::new(dto::HeadBucketOutput {
+            bucket_region: Some(context.region().to_owned()),
+            ..Default::default()
+        }))
+    }
+
+    pub(super) async fn list_buckets(
+        &self,
+        request: S3Request<dto::ListBucketsInput>,
+    ) -> S3Result<S3Response<dto::ListBucketsOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let limit = input.max_buckets.map_or(LISTED_BUCKETS_MAX, |limit| limit.try_into().unwrap_or(0));
+        if !(1..=LISTED_BUCKETS_MAX).contains(&limit) {
+            return Err(s3_error!(InvalidArgument, "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"));
+        }
+        let mut buckets = match context.user() {
+            Some(_) => context.client().buckets().list().await.map_err(error::of_client)?,
+            None => Vec::new(),
+        };
+        // The token is the last name on the page before.
+        let after = input.continuation_token.as_deref().unwrap_or_default();
+        let prefix = input.prefix.as_deref().unwrap_or_default();
+        let is_here = input.bucket_region.as_deref().is_none_or(|region| region == context.region());
+        buckets.retain(|bucket| is_here && bucket.name.as_str() > after && bucket.name.as_str().starts_with(prefix));
+        let continuation_token = (buckets.len() > limit).then(|| buckets[limit - 1].name.to_string());
+        let buckets = buckets.into_iter().take(limit).map(|bucket| dto::Bucket {
+            name: Some(bucket.name.to_string()),
+            creation_date: Some(SystemTime::from(bucket.created).into()),
+            bucket_region: Some(context.region().to_owned()),
+        });
+        Ok(S3Response::new(dto::ListBucketsOutput {
+            buckets: Some(buckets.collect()),
+            continuation_token,
+            owner: context.user().map(owner),
+            prefix: input.prefix.clone(),
+        }))
+    }
+
+    /// Needs no right: all buckets are in the region of the gateway, and a user with a grant on one directory must learn it too.
+    pub(super) async fn get_bucket_location(
+        &self,
+        request: S3Request<dto::GetBucketLocationInput>,
+    ) -> S3Result<S3Response<dto::GetBucketLocationOutput>> {
+        let context = admit(&request)?;
+        context.find_bucket(&request.input.bucket).await?;
+        let location_constraint = (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
+        Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
+    }
+
+    pub(super) async fn put_bucket_versioning(
+        &self,
+        request: S3Request<dto::PutBucketVersioningInput>,
+    ) -> S3Result<S3Response<dto::PutBucketVersioningOutput>> {
+        let given = &request.input.versioning_configuration;
+        if request.input.mfa.is_some()
+            || given.mfa_delete.as_ref().is_some_and(|it| it.as_str() != dto::MFADelete::DISABLED)
+        {
+            return Err(s3_error!(NotImplemented, "MFA delete is not supported; object lock protects versions"));
+        }
+        let versioning = match given.status.as_ref().map(BucketVersioningStatus::as_str) {
+            Some(BucketVersioningStatus::ENABLED) => Versioning::Enabled,
+            Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
+            _ => return Err(s3_error!(MalformedXML, "the status of versioning is Enabled or Suspended")),
+        };
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Versioning(versioning)).await
+    }
+
+    pub(super) async fn get_bucket_versioning(
+        &self,
+        request: S3Request<dto::GetBucketVersioningInput>,
+    ) -> S3Result<S3Response<dto::GetBucketVersioningOutput>> {
+        let status = match admit(&request)?.usable_bucket(&request.input.bucket).await?.versioning {
+            Versioning::Off => None,
+            Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),
+            Versioning::Suspended => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::SUSPENDED)),
+        };
+        Ok(S3Response::new(dto::GetBucketVersioningOutput { status, mfa_delete: None }))
+    }
+
+    pub(super) async fn put_bucket_tagging(
+        &self,
+        request: S3Request<dto::PutBucketTaggingInput>,
+    ) -> S3Result<S3Response<dto::PutBucketTaggingOutput>> {
+        let tags = parse_tags(&request.input.tagging.tag_set)?;
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(tags)).await
+    }
+
+    pub(super) async fn get_bucket_tagging(
+        &self,
+        request: S3Request<dto::GetBucketTaggingInput>,
+    ) -> S3Result<S3Response<dto::GetBucketTaggingOutput>> {
+        let tags = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.tags;
+        if tags.is_empty() {
+            return Err(s3_error!(NoSuchTagSet, "the bucket has no tags"));
+        }
+        let tag_set = tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect();
+        Ok(S3Response::new(dto::GetBucketTaggingOutput { tag_set }))
+    }
+
+    pub(super) async fn delete_bucket_tagging(
+        &self,
+        request: S3Request<dto::DeleteBucketTaggingInput>,
+    ) -> S3Result<S3Response<dto::DeleteBucketTaggingOutput>> {
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(BTreeMap::new())).await
+    }
+}
+
+/// Refuses a request for a kind of bucket that this gateway does not have.
+fn check_kind(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
+    if input.object_ownership.is_some() {
+        return Err(s3_error!(NotImplemented, "ownership controls are not supported"));
+    }
+    let Some(given) = &input.create_bucket_configuration else { return Ok(()) };
+    if given.bucket.is_some() || given.location.is_some() {
+        return Err(s3_error!(NotImplemented, "directory buckets are not supported"));
+    }
+    if given.location_constraint.as_ref().is_some_and(|wanted| !["", region].contains(&wanted.as_str())) {
+        return Err(s3_error!(IllegalLocationConstraintException, "the region of this gateway is {region}"));
+    }
+    Ok(())
+}
+
+/// Returns true if an existing bucket has the grants and the object lock that a request to create it asks for.
+fn is_as_requested(existing: BucketDetails, mut request: CreateBucket) -> bool {
+    request.acl.insert(Principal::User(existing.info.owner), Rights::ALL);
+    existing.acl == request.acl && existing.info.locking.is_some() == request.has_locking
+}
+
+/// Checks the tags of a bucket, or of the filter of a lifecycle rule.
+pub(super) fn parse_tags(given: &[dto::Tag]) -> S3Result<BTreeMap<String, String>> {
+    if given.len() > TAGS_MAX {
+        return Err(s3_error!(InvalidTag, "there are more than {TAGS_MAX} tags"));
+    }
+    let mut tags = BTreeMap::new();
+    for tag in given {
+        let (key, value) = (tag.key.clone().unwrap_or_default(), tag.value.clone().unwrap_or_default());
+        if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) {
+            return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters"));
+        }
+        if value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
+            return Err(s3_error!(InvalidTag, "the value of a tag has at most {TAG_VALUE_CHARACTERS_MAX} characters"));
+        }
+        if tags.insert(key, value).is_some() {
+            return Err(s3_error!(InvalidTag, "two tags have the same key"));
+        }
+    }
+    Ok(tags)
+}

@@ -1,0 +1,103 @@
+//! The conditions of requests (RFC 9110, section 13).
+//!
+//! The gateway evaluates those of a read, on the version that it has opened. The state machine evaluates those of a write.
+
+use super::digest;
+use crate::error;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{BucketRefusal, Etag, EtagPattern, ObjectCondition};
+use http::header::{IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderName};
+use s3s::dto::{ETag, ETagCondition, Timestamp};
+use s3s::{S3Error, S3Result, s3_error};
+use time::OffsetDateTime;
+
+/// The conditions of a read, or those on the source of a copy.
+#[derive(Clone, Copy)]
+pub(super) struct ReadCondition<'a> {
+    pub(super) if_match: Option<&'a ETagCondition>,
+    pub(super) if_none_match: Option<&'a ETagCondition>,
+    pub(super) if_modified_since: Option<&'a Timestamp>,
+    pub(super) if_unmodified_since: Option<&'a Timestamp>,
+}
+
+impl ReadCondition<'_> {
+    /// Returns false if the client already has this version. Fails if the version is not the one that the client requires.
+    ///
+    /// A condition on the ETag replaces the one on the time (section 13.2.2).
+    pub(super) fn is_modified(self, etag: Etag, modified: FileTime) -> S3Result<bool> {
+        let etags = of_write(self.if_match, self.if_none_match);
+        let is_after = |time: &Timestamp| second(&digest::timestamp(modified)) > second(time);
+        let is_required = match etags.if_match {
+            Some(pattern) => pattern.matches(etag),
+            None => !self.if_unmodified_since.is_some_and(is_after),
+        };
+        if !is_required {
+            return Err(failed());
+        }
+        Ok(match etags.if_none_match {
+            Some(pattern) => !pattern.matches(etag),
+            None => self.if_modified_since.is_none_or(is_after),
+        })
+    }
+}
+
+/// Returns the error for a condition that does not hold.
+pub(super) fn failed() -> S3Error {
+    error::of_bucket(BucketRefusal::ConditionFailed)
+}
+
+/// Returns the condition of a write.
+pub(super) fn of_write(if_match: Option<&ETagCondition>, if_none_match: Option<&ETagCondition>) -> ObjectCondition {
+    ObjectCondition {
+        if_match: if_match.map(|condition| pattern(condition, false)),
+        if_none_match: if_none_match.map(|condition| pattern(condition, true)),
+        ..ObjectCondition::default()
+    }
+}
+
+/// Like [`of_write`], for the operations whose headers s3s does not parse.
+pub(super) fn of_headers(headers: &HeaderMap) -> S3Result<ObjectCondition> {
+    let parse = |name: HeaderName| {
+        let mut values = headers.get_all(&name).iter();
+        let condition = values.next().map(|value| ETagCondition::parse_http_header(value.as_bytes())).transpose();
+        let condition = condition.ok().filter(|_| values.next().is_none());
+        condition.ok_or_else(|| s3_error!(InvalidArgument, "{name} is invalid"))
+    };
+    Ok(of_write(parse(IF_MATCH)?.as_ref(), parse(IF_NONE_MATCH)?.as_ref()))
+}
+
+/// Returns the whole seconds since 1970, which is all that an HTTP date has.
+pub(super) fn second(time: &Timestamp) -> i64 {
+    OffsetDateTime::from(time.clone()).unix_timestamp()
+}
+
+/// s3s takes a list for one ETag with quotes in it, so this function splits it again.
+fn pattern(condition: &ETagCondition, accepts_weak: bool) -> EtagPattern {
+    let list = match condition {
+        ETagCondition::Any => return EtagPattern::Any,
+        ETagCondition::ETag(ETag::Strong(text)) => text.clone(),
+        ETagCondition::ETag(ETag::Weak(text)) => format!("W/{text}"),
+    };
+    let etags = list.split(',').map(str::trim).filter_map(|item| {
+        let item = item.strip_prefix("W/").filter(|_| accepts_weak).unwrap_or(item);
+        item.trim_matches('"').parse().ok()
+    });
+    EtagPattern::OneOf(etags.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weak_etag_in_a_list_counts_only_for_if_none_match() {
+        let (weak, strong) = (Etag::EMPTY, Etag { parts: Some(2), ..Etag::EMPTY });
+        for text in [format!(r#"W/"{weak}", "other", "{strong}""#), format!(r#""other",W/"{weak}" , "{strong}""#)] {
+            let stated = text.parse().unwrap();
+            let condition = of_write(Some(&stated), Some(&stated));
+            assert_eq!(condition.if_match, Some(EtagPattern::OneOf(vec![strong])));
+            assert_eq!(condition.if_none_match, Some(EtagPattern::OneOf(vec![weak, strong])));
+        }
+    }
+}

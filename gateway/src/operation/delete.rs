@@ -1,0 +1,104 @@
+//! DeleteObject and DeleteObjects.
+
+use super::unsupported::{admit, admit_conditional};
+use super::{Operations, condition, key};
+use crate::context::Context;
+use crate::error;
+use dfs_client::InodeId;
+use dfs_core::wire::metadata::{DeleteObject, ObjectCondition, ObjectVersion};
+use s3s::dto::{self, ETagCondition, ObjectIdentifier, Timestamp};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+
+/// Maximum number of keys in one request. The same as in Amazon S3.
+const KEYS_MAX: usize = 1000;
+
+/// The delete marker that a deletion has created or removed, if any.
+type Deletion = S3Result<Option<ObjectVersion>>;
+
+impl Operations {
+    pub(super) async fn delete_object(
+        &self,
+        request: S3Request<dto::DeleteObjectInput>,
+    ) -> S3Result<S3Response<dto::DeleteObjectOutput>> {
+        let (context, input) = (&admit_conditional(&request)?, &request.input);
+        let version = key::parse_version(input.version_id.as_deref())?;
+        let stated = condition_of(input.if_match.as_ref(), input.if_match_size, &input.if_match_last_modified_time)?;
+        let if_none_match = condition::of_headers(&request.headers)?.if_none_match;
+        let condition = &ObjectCondition { if_none_match, ..stated };
+        let delete = |bucket| async move {
+            let object = DeleteObject { key: key::parse(bucket, &input.key)?, version, condition: condition.clone() };
+            let mut deletions = delete_all(context, vec![Ok(object)], input.bypass_governance_retention).await?;
+            deletions.pop().unwrap_or_else(|| Err(s3_error!(InternalError)))
+        };
+        let marker = context.in_bucket(&input.bucket, delete).await?;
+        let (delete_marker, version_id) = (marker.map(|_| true), marker.or(version).map(|version| version.to_string()));
+        Ok(S3Response::new(dto::DeleteObjectOutput { delete_marker, version_id, request_charged: None }))
+    }
+
+    pub(super) async fn delete_objects(
+        &self,
+        request: S3Request<dto::DeleteObjectsInput>,
+    ) -> S3Result<S3Response<dto::DeleteObjectsOutput>> {
+        let (context, input) = (&admit(&request)?, &request.input);
+        let listed = &input.delete.objects;
+        if !(1..=KEYS_MAX).contains(&listed.len()) {
+            return Err(s3_error!(MalformedXML, "a request deletes 1 to {KEYS_MAX} keys"));
+        }
+        let delete = |bucket| {
+            let objects = listed.iter().map(|object| parse(bucket, object)).collect();
+            delete_all(context, objects, input.bypass_governance_retention)
+        };
+        let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+        for (object, deletion) in listed.iter().zip(context.in_bucket(&input.bucket, delete).await?) {
+            let (key, version_id) = (Some(key::echo(&object.key)), object.version_id.as_deref().map(key::echo));
+            match deletion {
+                Ok(_) if input.delete.quiet == Some(true) => {}
+                Ok(marker) => {
+                    let (delete_marker, delete_marker_version_id) = marker.map(|it| (true, it.to_string())).unzip();
+                    deleted.push(dto::DeletedObject { delete_marker, delete_marker_version_id, key, version_id });
+                }
+                Err(error) => {
+                    let (code, message) = (Some(error.code().as_str().to_owned()), error.message().map(key::echo));
+                    errors.push(dto::Error { code, key, message, version_id });
+                }
+            }
+        }
+        let (deleted, errors) = (Some(deleted), Some(errors));
+        Ok(S3Response::new(dto::DeleteObjectsOutput { deleted, errors, request_charged: None }))
+    }
+}
+
+/// Deletes the valid objects, and returns a result for each object, in order.
+async fn delete_all(
+    context: &Context,
+    objects: Vec<S3Result<DeleteObject>>,
+    bypasses_governance: Option<bool>,
+) -> S3Result<Vec<Deletion>> {
+    let valid: Vec<DeleteObject> = objects.iter().flatten().cloned().collect();
+    let results = context.client().objects().delete(&valid, bypasses_governance == Some(true)).await;
+    let mut results = results.map_err(error::of_client)?.into_iter();
+    let mut next = |_| results.next().ok_or_else(|| s3_error!(InternalError))?.map_err(error::of_bucket);
+    Ok(objects.into_iter().map(|object| object.and_then(&mut next)).collect())
+}
+
+fn parse(bucket: InodeId, object: &ObjectIdentifier) -> S3Result<DeleteObject> {
+    let if_match = object.e_tag.clone().map(|etag| match etag.value() {
+        "*" => ETagCondition::Any,
+        _ => ETagCondition::ETag(etag),
+    });
+    Ok(DeleteObject {
+        key: key::parse(bucket, &object.key)?,
+        version: key::parse_version(object.version_id.as_deref().filter(|id| !id.is_empty()))?,
+        condition: condition_of(if_match.as_ref(), object.size, &object.last_modified_time)?,
+    })
+}
+
+fn condition_of(
+    if_match: Option<&ETagCondition>,
+    size: Option<i64>,
+    modified: &Option<Timestamp>,
+) -> S3Result<ObjectCondition> {
+    let size = size.map(u64::try_from).transpose().map_err(|_| s3_error!(InvalidArgument, "the size is negative"))?;
+    let modified_second = modified.as_ref().map(condition::second);
+    Ok(ObjectCondition { size, modified_second, ..condition::of_write(if_match, None) })
+}

@@ -1,0 +1,212 @@
+//! Checks, stores and shows the lifecycle rules of a bucket. The metadata leader applies them.
+//!
+//! There is one storage class, so rules with a transition are refused.
+
+use super::Operations;
+use super::bucket::parse_tags;
+use super::lock::{timestamp, wall_time};
+use super::unsupported::admit;
+use dfs_core::limit::LIFECYCLE_RULES_MAX;
+use dfs_core::time::{DAY_MS, WallTime};
+use dfs_core::wire::metadata::{BucketChange, LifecycleRule, ObjectExpiry, ObjectFilter};
+use s3s::dto::{self, ExpirationStatus};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+use std::collections::BTreeSet;
+
+const ID_CHARACTERS_MAX: usize = 255;
+const OLDER_VERSIONS_KEPT_MAX: u8 = 100;
+
+impl Operations {
+    pub(super) async fn put_bucket_lifecycle_configuration(
+        &self,
+        request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
+    ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
+        let rules = parse_rules(request.input.lifecycle_configuration.as_ref().map_or(&[], |it| &it.rules))?;
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(rules)).await
+    }
+
+    pub(super) async fn get_bucket_lifecycle_configuration(
+        &self,
+        request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
+    ) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
+        let rules = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
+        if rules.is_empty() {
+            return Err(s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"));
+        }
+        let rules = Some(rules.into_iter().map(show).collect());
+        Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, ..Default::default() }))
+    }
+
+    pub(super) async fn delete_bucket_lifecycle(
+        &self,
+        request: S3Request<dto::DeleteBucketLifecycleInput>,
+    ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new())).await
+    }
+}
+
+fn parse_rules(given: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
+    if !(1..=LIFECYCLE_RULES_MAX).contains(&given.len()) {
+        return Err(s3_error!(MalformedXML, "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"));
+    }
+    let mut rules = given.iter().map(parse).collect::<S3Result<Vec<_>>>()?;
+    let mut ids = BTreeSet::new();
+    if let Some(rule) = rules.iter().find(|rule| !rule.id.is_empty() && !ids.insert(rule.id.clone())) {
+        return Err(s3_error!(InvalidArgument, "two rules have the id {:?}", rule.id));
+    }
+    let free_ids = (1..).map(|number: usize| format!("rule-{number}")).filter(|id| !ids.contains(id));
+    for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(free_ids) {
+        rule.id = id;
+    }
+    Ok(rules)
+}
+
+fn parse(given: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
+    let is_enabled = match given.status.as_str() {
+        ExpirationStatus::ENABLED => true,
+        ExpirationStatus::DISABLED => false,
+        _ => return Err(s3_error!(MalformedXML, "the status of a rule is Enabled or Disabled")),
+    };
+    let id = given.id.clone().unwrap_or_default();
+    if id.chars().count() > ID_CHARACTERS_MAX {
+        return Err(s3_error!(InvalidArgument, "the id of a rule has at most {ID_CHARACTERS_MAX} characters"));
+    }
+    let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(given)?, ..LifecycleRule::default() };
+    if let Some(expiration) = &given.expiration {
+        // Some clients send `false` beside the days or the date.
+        match (expiration.days, &expiration.date, expiration.expired_object_delete_marker) {
+            (days @ Some(_), None, None | Some(false)) => rule.expiry = Some(ObjectExpiry::Days(parse_days(days)?)),
+            (None, Some(date), None | Some(false)) => rule.expiry = Some(ObjectExpiry::Date(parse_date(date)?)),
+            (None, None, Some(removes)) => rule.removes_lone_markers = removes,
+            _ => return Err(s3_error!(MalformedXML, "Expiration has one of Days, Date and ExpiredObjectDeleteMarker")),
+        }
+    }
+    if let Some(older) = &given.noncurrent_version_expiration {
+        rule.older_version_days = Some(parse_days(older.noncurrent_days)?);
+        rule.older_versions_kept = older.newer_noncurrent_versions.map(parse_kept).transpose()?;
+    }
+    if let Some(abort) = &given.abort_incomplete_multipart_upload {
+        rule.multipart_days = Some(parse_days(abort.days_after_initiation)?);
+    }
+    for date in given.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref()) {
+        parse_date(date)?;
+    }
+    if given.transitions.is_some() || given.noncurrent_version_transitions.is_some() {
+        return Err(s3_error!(NotImplemented, "transitions are not supported: there is only one storage class"));
+    }
+    if given.expiration.is_none() && rule.older_version_days.is_none() && rule.multipart_days.is_none() {
+        return Err(s3_error!(InvalidRequest, "a rule needs at least one action"));
+    }
+    let filter = &rule.filter;
+    let selects_objects = !filter.tags.is_empty() || filter.larger_than.is_some() || filter.smaller_than.is_some();
+    if selects_objects && (rule.removes_lone_markers || rule.multipart_days.is_some()) {
+        return Err(s3_error!(InvalidRequest, "delete markers and multipart uploads can only be selected by a prefix"));
+    }
+    Ok(rule)
+}
+
+fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
+    let filter = match (&rule.prefix, &rule.filter) {
+        (Some(prefix), None) => {
+            return Ok(ObjectFilter { prefix: prefix.clone(), is_bare_prefix: true, ..ObjectFilter::default() });
+        }
+        (None, Some(filter)) => filter,
+        _ => return Err(s3_error!(MalformedXML, "a rule has either a Filter or a Prefix")),
+    };
+    let single = dto::LifecycleRuleAndOperator {
+        prefix: filter.prefix.clone().filter(|prefix| !prefix.is_empty()),
+        tags: filter.tag.clone().map(|tag| vec![tag]),
+        object_size_greater_than: filter.object_size_greater_than,
+        object_size_less_than: filter.object_size_less_than,
+    };
+    if count_conditions(&single) + usize::from(filter.and.is_some()) > 1 {
+        return Err(s3_error!(MalformedXML, "a Filter with several conditions has them all in And"));
+    }
+    let all = filter.and.as_ref().unwrap_or(&single);
+    let size = |bytes: Option<i64>| {
+        bytes.map(u64::try_from).transpose().map_err(|_| s3_error!(InvalidArgument, "a size is negative"))
+    };
+    let (larger_than, smaller_than) = (size(all.object_size_greater_than)?, size(all.object_size_less_than)?);
+    if smaller_than.is_some_and(|limit| limit <= larger_than.unwrap_or(0)) {
+        return Err(s3_error!(InvalidArgument, "no object has a size between the limits of the filter"));
+    }
+    let tags = parse_tags(all.tags.as_deref().unwrap_or_default())?;
+    let prefix = all.prefix.clone().unwrap_or_default();
+    Ok(ObjectFilter { prefix, tags, larger_than, smaller_than, is_bare_prefix: false })
+}
+
+fn count_conditions(all: &dto::LifecycleRuleAndOperator) -> usize {
+    let sizes = all.object_size_greater_than.iter().chain(&all.object_size_less_than).count();
+    usize::from(all.prefix.is_some()) + all.tags.as_ref().map_or(0, Vec::len) + sizes
+}
+
+fn parse_days(days: Option<i32>) -> S3Result<u32> {
+    let days = days.ok_or_else(|| s3_error!(MalformedXML, "an action lacks its number of days"))?;
+    let days = u32::try_from(days).ok().filter(|days| *days > 0);
+    days.ok_or_else(|| s3_error!(InvalidArgument, "a number of days must be at least 1"))
+}
+
+fn parse_kept(versions: i32) -> S3Result<u8> {
+    let versions = u8::try_from(versions).ok().filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
+    versions.ok_or_else(|| s3_error!(InvalidArgument, "NewerNoncurrentVersions is from 1 to {OLDER_VERSIONS_KEPT_MAX}"))
+}
+
+fn parse_date(date: &dto::Timestamp) -> S3Result<WallTime> {
+    let date = wall_time(date).filter(|date| date.0.is_multiple_of(DAY_MS));
+    date.ok_or_else(|| s3_error!(InvalidArgument, "a date must be at midnight UTC"))
+}
+
+fn show(rule: LifecycleRule) -> dto::LifecycleRule {
+    let number = |days: u32| Some(i32::try_from(days).unwrap_or(i32::MAX));
+    let has_other_action = rule.older_version_days.is_some() || rule.multipart_days.is_some();
+    let expiration = match rule.expiry {
+        Some(ObjectExpiry::Days(days)) => Some(dto::LifecycleExpiration { days: number(days), ..Default::default() }),
+        Some(ObjectExpiry::Date(date)) => {
+            Some(dto::LifecycleExpiration { date: Some(timestamp(date)), ..Default::default() })
+        }
+        None if has_other_action && !rule.removes_lone_markers => None,
+        None => Some(dto::LifecycleExpiration {
+            expired_object_delete_marker: Some(rule.removes_lone_markers),
+            ..Default::default()
+        }),
+    };
+    let status = if rule.is_enabled { ExpirationStatus::ENABLED } else { ExpirationStatus::DISABLED };
+    dto::LifecycleRule {
+        id: Some(rule.id),
+        status: ExpirationStatus::from_static(status),
+        prefix: rule.filter.is_bare_prefix.then(|| rule.filter.prefix.clone()),
+        filter: (!rule.filter.is_bare_prefix).then(|| show_filter(rule.filter)),
+        expiration,
+        noncurrent_version_expiration: rule.older_version_days.map(|days| dto::NoncurrentVersionExpiration {
+            noncurrent_days: number(days),
+            newer_noncurrent_versions: rule.older_versions_kept.map(i32::from),
+        }),
+        abort_incomplete_multipart_upload: rule
+            .multipart_days
+            .map(|days| dto::AbortIncompleteMultipartUpload { days_after_initiation: number(days) }),
+        transitions: None,
+        noncurrent_version_transitions: None,
+    }
+}
+
+fn show_filter(filter: ObjectFilter) -> dto::LifecycleRuleFilter {
+    let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let tags = filter.tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) });
+    let all = dto::LifecycleRuleAndOperator {
+        prefix: Some(filter.prefix).filter(|prefix| !prefix.is_empty()),
+        tags: Some(tags.collect()),
+        object_size_greater_than: filter.larger_than.map(size),
+        object_size_less_than: filter.smaller_than.map(size),
+    };
+    match count_conditions(&all) {
+        0 => dto::LifecycleRuleFilter { prefix: Some(String::new()), ..Default::default() },
+        1 => dto::LifecycleRuleFilter {
+            and: None,
+            prefix: all.prefix,
+            tag: all.tags.into_iter().flatten().next(),
+            object_size_greater_than: all.object_size_greater_than,
+            object_size_less_than: all.object_size_less_than,
+        },
+        _ => dto::LifecycleRuleFilter { and: Some(all), ..Default::default() },
+    }
+}

@@ -1,0 +1,294 @@
+//! The listings of a bucket: its objects, their versions, and its multipart uploads.
+//!
+//! The leader selects and orders the keys. A page begins after a key, so the gateway keeps nothing between two pages.
+
+use super::unsupported::admit;
+use super::{Operations, acl, digest, key, multipart};
+use crate::context::Context;
+use crate::error;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use dfs_client::ClientError;
+use dfs_core::limit::LIST_PAGE_MAX;
+use dfs_core::wire::metadata::{KeyItem, KeyPage, KeySelection, MultipartInfo, ObjectSummary};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use s3s::dto::{self, CommonPrefix, EncodingType, StorageClass};
+use s3s::{S3Request, S3Response, S3Result, s3_error};
+use std::str::FromStr;
+
+/// The characters that `encoding-type=url` escapes.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
+
+impl Operations {
+    pub(super) async fn list_objects(
+        &self,
+        request: S3Request<dto::ListObjectsInput>,
+    ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
+        let (context, input) = (admit(&request)?, request.input);
+        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let marker = input.marker.unwrap_or_default();
+        let page = query.run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys)).await?;
+        Ok(S3Response::new(dto::ListObjectsOutput {
+            name: Some(input.bucket),
+            prefix: query.prefix()?,
+            marker: Some(query.encode(&marker)?),
+            max_keys: Some(query.max_keys),
+            is_truncated: Some(page.more),
+            contents: Some(query.objects(&page, true)?),
+            common_prefixes: query.common_prefixes(&page)?,
+            delimiter: query.delimiter()?,
+            next_marker: query.encode_some(next(&page, |object| &object.key).0)?,
+            encoding_type: query.encoding,
+            request_charged: None,
+        }))
+    }
+
+    pub(super) async fn list_objects_v2(
+        &self,
+        request: S3Request<dto::ListObjectsV2Input>,
+    ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
+        let (context, input) = (admit(&request)?, request.input);
+        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
+            Some(token) => {
+                let key = URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
+                key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is invalid"))?
+            }
+            None => input.start_after.clone().unwrap_or_default(),
+        };
+        let page = query.run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys)).await?;
+        Ok(S3Response::new(dto::ListObjectsV2Output {
+            name: Some(input.bucket),
+            prefix: query.prefix()?,
+            max_keys: Some(query.max_keys),
+            key_count: page.items.len().try_into().ok(),
+            continuation_token: input.continuation_token,
+            is_truncated: Some(page.more),
+            next_continuation_token: next(&page, |object| &object.key).0.map(|key| URL_SAFE_NO_PAD.encode(key)),
+            contents: Some(query.objects(&page, input.fetch_owner == Some(true))?),
+            common_prefixes: query.common_prefixes(&page)?,
+            delimiter: query.delimiter()?,
+            start_after: query.encode_some(input.start_after.as_deref())?,
+            encoding_type: query.encoding,
+            request_charged: None,
+        }))
+    }
+
+    pub(super) async fn list_object_versions(
+        &self,
+        request: S3Request<dto::ListObjectVersionsInput>,
+    ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
+        let (context, input) = (admit(&request)?, request.input);
+        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let (marker, id_marker) = (input.key_marker.unwrap_or_default(), input.version_id_marker.unwrap_or_default());
+        let after = parse_id_marker(&marker, &id_marker)?;
+        let list = |keys| context.client().objects().list_versions(keys, after);
+        let page = query.run(&context, &input.bucket, &marker, list).await?;
+        let (mut versions, mut delete_markers) = (Vec::new(), Vec::new());
+        for summary in items(&page) {
+            let dto::Object { checksum_algorithm, checksum_type, e_tag, key, last_modified, owner, size, .. } =
+                query.object(summary, Some(&page.owner))?;
+            let (is_latest, version_id) = (Some(summary.is_latest), Some(summary.version.to_string()));
+            if summary.digests.is_none() {
+                delete_markers.push(dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id });
+                continue;
+            }
+            versions.push(dto::ObjectVersion {
+                checksum_algorithm,
+                checksum_type,
+                e_tag,
+                is_latest,
+                key,
+                last_modified,
+                owner,
+                restore_status: None,
+                size,
+                storage_class: Some(dto::ObjectVersionStorageClass::from_static(StorageClass::STANDARD)),
+                version_id,
+            });
+        }
+        let (next_key, last) = next(&page, |version| &version.key);
+        Ok(S3Response::new(dto::ListObjectVersionsOutput {
+            common_prefixes: query.common_prefixes(&page)?,
+            delete_markers: Some(delete_markers),
+            delimiter: query.delimiter()?,
+            is_truncated: Some(page.more),
+            key_marker: Some(query.encode(&marker)?),
+            max_keys: Some(query.max_keys),
+            name: Some(input.bucket),
+            next_key_marker: query.encode_some(next_key)?,
+            next_version_id_marker: last.map(|last| last.version.to_string()),
+            prefix: query.prefix()?,
+            version_id_marker: Some(id_marker),
+            versions: Some(versions),
+            encoding_type: query.encoding,
+            request_charged: None,
+        }))
+    }
+
+    pub(super) async fn list_multipart_uploads(
+        &self,
+        request: S3Request<dto::ListMultipartUploadsInput>,
+    ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
+        let (context, input) = (admit(&request)?, request.input);
+        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
+        let marker = input.key_marker.unwrap_or_default();
+        // Unlike that of a version, this marker is ignored without a key.
+        let id_marker = input.upload_id_marker.filter(|_| !marker.is_empty()).unwrap_or_default();
+        let after = parse_id_marker(&marker, &id_marker)?;
+        let list = |keys| context.client().objects().list_multiparts(keys, after);
+        let page = query.run(&context, &input.bucket, &marker, list).await?;
+        let (next_key, last) = next(&page, |upload| &upload.key);
+        Ok(S3Response::new(dto::ListMultipartUploadsOutput {
+            bucket: Some(input.bucket),
+            common_prefixes: query.common_prefixes(&page)?,
+            delimiter: query.delimiter()?,
+            is_truncated: Some(page.more),
+            key_marker: Some(query.encode(&marker)?),
+            max_uploads: Some(query.max_keys),
+            next_key_marker: query.encode_some(next_key)?,
+            next_upload_id_marker: last.map(|last| last.id.to_string()),
+            prefix: query.prefix()?,
+            upload_id_marker: Some(id_marker),
+            uploads: Some(items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?),
+            encoding_type: query.encoding,
+            request_charged: None,
+        }))
+    }
+}
+
+/// The parameters that all listings have.
+struct KeyQuery {
+    prefix: String,
+    delimiter: String,
+    /// As the request states it. A page has at most [`LIST_PAGE_MAX`] items.
+    max_keys: i32,
+    encoding: Option<EncodingType>,
+}
+
+impl KeyQuery {
+    fn new(
+        prefix: Option<String>,
+        delimiter: Option<String>,
+        max_keys: Option<i32>,
+        encoding: Option<EncodingType>,
+    ) -> S3Result<KeyQuery> {
+        let max_keys = max_keys.unwrap_or(LIST_PAGE_MAX as i32);
+        if max_keys < 0 {
+            return Err(s3_error!(InvalidArgument, "the maximum number of keys is negative"));
+        }
+        if encoding.as_ref().is_some_and(|encoding| encoding.as_str() != EncodingType::URL) {
+            return Err(s3_error!(InvalidArgument, "the only encoding type is url"));
+        }
+        Ok(KeyQuery {
+            prefix: prefix.unwrap_or_default(),
+            delimiter: delimiter.unwrap_or_default(),
+            max_keys,
+            encoding,
+        })
+    }
+
+    /// Returns the page that begins after a key. An empty page is always the last one.
+    async fn run<T, F: Future<Output = Result<KeyPage<T>, ClientError>>>(
+        &self,
+        context: &Context,
+        bucket: &str,
+        after: &str,
+        list: impl Fn(KeySelection) -> F,
+    ) -> S3Result<KeyPage<T>> {
+        let list = |bucket| {
+            let (prefix, delimiter, after) = (self.prefix.clone(), self.delimiter.clone(), after.to_owned());
+            let page = list(KeySelection { bucket, prefix, delimiter, after, limit: self.max_keys.unsigned_abs() });
+            async { page.await.map_err(error::of_client) }
+        };
+        let page = context.in_bucket(bucket, list).await?;
+        Ok(KeyPage { more: page.more && !page.items.is_empty(), ..page })
+    }
+
+    /// Returns a key as the response has it. Leaving a key out or changing it would mislead a program that synchronises.
+    fn encode(&self, key: &str) -> S3Result<String> {
+        match self.encoding {
+            Some(_) => Ok(utf8_percent_encode(key, ESCAPED).to_string()),
+            None if key.chars().all(key::fits_xml) => Ok(key.to_owned()),
+            None => Err(s3_error!(InvalidArgument, "XML cannot have the key {key:?}; list with encoding-type=url")),
+        }
+    }
+
+    fn encode_some(&self, key: Option<&str>) -> S3Result<Option<String>> {
+        key.map(|key| self.encode(key)).transpose()
+    }
+
+    fn prefix(&self) -> S3Result<Option<String>> {
+        self.encode_some(Some(&self.prefix))
+    }
+
+    fn delimiter(&self) -> S3Result<Option<String>> {
+        self.encode_some(Some(self.delimiter.as_str()).filter(|delimiter| !delimiter.is_empty()))
+    }
+
+    fn common_prefixes<T>(&self, page: &KeyPage<T>) -> S3Result<Option<Vec<CommonPrefix>>> {
+        let prefixes = page.items.iter().filter_map(|item| match item {
+            KeyItem::Prefix(prefix) => Some(self.encode_some(Some(prefix)).map(|prefix| CommonPrefix { prefix })),
+            KeyItem::One(_) => None,
+        });
+        prefixes.collect::<S3Result<_>>().map(Some)
+    }
+
+    fn objects(&self, page: &KeyPage<ObjectSummary>, has_owner: bool) -> S3Result<Vec<dto::Object>> {
+        items(page).map(|summary| self.object(summary, has_owner.then_some(&page.owner))).collect()
+    }
+
+    fn object(&self, summary: &ObjectSummary, owner: Option<&String>) -> S3Result<dto::Object> {
+        let kind = summary.digests.as_ref().and_then(|digests| digests.checksum.as_ref()).map(|checksum| checksum.kind);
+        Ok(dto::Object {
+            checksum_algorithm: kind.map(|kind| vec![digest::algorithm(kind)]),
+            checksum_type: kind.map(digest::checksum_type),
+            e_tag: summary.digests.as_ref().map(digest::etag),
+            key: Some(self.encode(&summary.key)?),
+            last_modified: Some(digest::timestamp(summary.modified)),
+            owner: owner.map(|owner| acl::owner(owner)),
+            restore_status: None,
+            size: summary.size.try_into().ok(),
+            storage_class: Some(dto::ObjectStorageClass::from_static(StorageClass::STANDARD)),
+        })
+    }
+
+    fn upload(&self, upload: &MultipartInfo) -> S3Result<dto::MultipartUpload> {
+        Ok(dto::MultipartUpload {
+            checksum_algorithm: upload.checksum.map(digest::algorithm),
+            checksum_type: upload.checksum.map(digest::checksum_type),
+            initiated: Some(digest::timestamp(upload.started)),
+            initiator: Some(multipart::initiator(upload)),
+            key: Some(self.encode(&upload.key)?),
+            owner: Some(acl::owner(&upload.user)),
+            storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+            upload_id: Some(upload.id.to_string()),
+        })
+    }
+}
+
+/// Returns the items that are no common prefixes.
+fn items<T>(page: &KeyPage<T>) -> impl Iterator<Item = &T> {
+    page.items.iter().filter_map(|item| match item {
+        KeyItem::One(item) => Some(item),
+        KeyItem::Prefix(_) => None,
+    })
+}
+
+/// Returns the key after which the next page begins, if there is one, and the last item unless that is a common prefix.
+fn next<T>(page: &KeyPage<T>, key: impl Fn(&T) -> &String) -> (Option<&str>, Option<&T>) {
+    match page.items.last().filter(|_| page.more) {
+        Some(KeyItem::One(item)) => (Some(key(item)), Some(item)),
+        Some(KeyItem::Prefix(prefix)) => (Some(prefix), None),
+        None => (None, None),
+    }
+}
+
+/// Returns the version or upload of the key `marker` after which a page begins.
+fn parse_id_marker<I: FromStr>(marker: &str, id: &str) -> S3Result<Option<I>> {
+    match id.parse() {
+        _ if id.is_empty() => Ok(None),
+        Ok(id) if !marker.is_empty() => Ok(Some(id)),
+        _ => Err(s3_error!(InvalidArgument, "the id marker is invalid, or the key marker is missing")),
+    }
+}

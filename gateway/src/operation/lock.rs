@@ -1,0 +1,229 @@
+//! Object lock: the default of a bucket, and the retention and the legal hold of a version.
+//!
+//! This file only converts. The state machine decides which changes a lock allows.
+
+use super::unsupported::admit;
+use super::version::{Lookup, OpenedVersion};
+use super::{Operations, key};
+use crate::context::Context;
+use crate::error;
+use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::{
+    BucketChange, BucketRefusal, ChangeObject, Locking, ObjectChange, ObjectLock, ObjectRetention, RetentionMode,
+    RetentionPeriod,
+};
+use http::StatusCode;
+use s3s::dto::{self, ObjectLockEnabled, ObjectLockLegalHoldStatus, ObjectLockMode, Timestamp};
+use s3s::{S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use time::{Date, OffsetDateTime};
+
+/// The longest default retention, as in Amazon S3.
+const DEFAULT_RETENTION_MAX: RetentionPeriod = RetentionPeriod::Years(100);
+const MILLISECOND_NS: u128 = 1_000_000;
+
+impl Operations {
+    pub(super) async fn put_object_lock_configuration(
+        &self,
+        request: S3Request<dto::PutObjectLockConfigurationInput>,
+    ) -> S3Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
+        let is_enabled = |it: &&dto::ObjectLockConfiguration| {
+            it.object_lock_enabled.as_ref().is_some_and(|status| status.as_str() == ObjectLockEnabled::ENABLED)
+        };
+        let configuration = request.input.object_lock_configuration.as_ref().filter(is_enabled);
+        let configuration =
+            configuration.ok_or_else(|| s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled"))?;
+        let default = configuration.rule.as_ref().map(parse_default).transpose()?;
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Locking(Locking { default })).await
+    }
+
+    pub(super) async fn get_object_lock_configuration(
+        &self,
+        request: S3Request<dto::GetObjectLockConfigurationInput>,
+    ) -> S3Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
+        let locking = admit(&request)?.usable_bucket(&request.input.bucket).await?.locking;
+        let locking =
+            locking.ok_or_else(|| s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking))?;
+        let rule = locking.default.map(|(mode, period)| {
+            let (days, years) = match period {
+                RetentionPeriod::Days(days) => (days.try_into().ok(), None),
+                RetentionPeriod::Years(years) => (None, years.try_into().ok()),
+            };
+            let mode = Some(dto::ObjectLockRetentionMode::from_static(word(mode)));
+            dto::ObjectLockRule { default_retention: Some(dto::DefaultRetention { mode, days, years }) }
+        });
+        let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
+        let object_lock_configuration = Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
+        Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
+    }
+
+    pub(super) async fn put_object_retention(
+        &self,
+        request: S3Request<dto::PutObjectRetentionInput>,
+    ) -> S3Result<S3Response<dto::PutObjectRetentionOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let given = input.retention.as_ref().ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
+        let (mode, until) = (given.mode.as_ref().map(|mode| mode.as_str()), given.retain_until_date.as_ref());
+        let retention = parse_retention(mode, until, context.world().wall_clock.now(), S3ErrorCode::MalformedXML)?;
+        let bypasses_governance = input.bypass_governance_retention == Some(true);
+        let change = ObjectChange::Retention { retention, bypasses_governance };
+        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
+    }
+
+    pub(super) async fn get_object_retention(
+        &self,
+        request: S3Request<dto::GetObjectRetentionInput>,
+    ) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        let retention = lock.retention.ok_or_else(|| never_set("retention"))?;
+        let retention = Some(dto::ObjectLockRetention {
+            mode: Some(dto::ObjectLockRetentionMode::from_static(word(retention.mode))),
+            retain_until_date: Some(timestamp(retention.until)),
+        });
+        Ok(S3Response::new(dto::GetObjectRetentionOutput { retention }))
+    }
+
+    pub(super) async fn put_object_legal_hold(
+        &self,
+        request: S3Request<dto::PutObjectLegalHoldInput>,
+    ) -> S3Result<S3Response<dto::PutObjectLegalHoldOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
+        let is_held = parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
+        change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &ObjectChange::LegalHold(is_held))
+            .await
+    }
+
+    pub(super) async fn get_object_legal_hold(
+        &self,
+        request: S3Request<dto::GetObjectLegalHoldInput>,
+    ) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        let status = Some(show_hold(lock.legal_hold.ok_or_else(|| never_set("legal hold"))?));
+        Ok(S3Response::new(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) }))
+    }
+}
+
+async fn lock_of(context: &Context, lookup: Lookup<'_>) -> S3Result<ObjectLock> {
+    let object = OpenedVersion::open(context, lookup).await?.object;
+    object.bucket.locking.map(|_| object.lock).ok_or_else(|| error::of_bucket(BucketRefusal::NoLocking))
+}
+
+async fn change_lock<O: Default>(
+    context: &Context,
+    bucket: &str,
+    key: &str,
+    version: Option<&str>,
+    change: &ObjectChange,
+) -> S3Result<S3Response<O>> {
+    let version = key::parse_version(version)?;
+    let change = |bucket| async move {
+        let change = ChangeObject { key: key::parse(bucket, key)?, version, change: change.clone() };
+        context.client().objects().change(&change).await.map_err(error::of_client)
+    };
+    context.in_bucket(bucket, change).await?;
+    Ok(S3Response::new(O::default()))
+}
+
+/// Returns the lock that the `x-amz-object-lock-` headers of a new object ask for.
+pub(super) fn of_headers(
+    mode: Option<&ObjectLockMode>,
+    until: Option<&Timestamp>,
+    hold: Option<&ObjectLockLegalHoldStatus>,
+    now: WallTime,
+) -> S3Result<ObjectLock> {
+    Ok(ObjectLock {
+        retention: parse_retention(mode.map(ObjectLockMode::as_str), until, now, S3ErrorCode::InvalidArgument)?,
+        legal_hold: hold.map(|status| parse_hold(status.as_str(), S3ErrorCode::InvalidArgument)).transpose()?,
+    })
+}
+
+/// Returns the values of the `x-amz-object-lock-` headers that describe a lock: its mode, its end and its legal hold.
+pub(super) fn headers(
+    lock: ObjectLock,
+) -> (Option<ObjectLockMode>, Option<Timestamp>, Option<ObjectLockLegalHoldStatus>) {
+    (
+        lock.retention.map(|retention| ObjectLockMode::from_static(word(retention.mode))),
+        lock.retention.map(|retention| timestamp(retention.until)),
+        lock.legal_hold.map(show_hold),
+    )
+}
+
+/// Converts a time of the API, unless it is before 1970. It is rounded up, so that no retention gets shorter.
+pub(super) fn wall_time(time: &Timestamp) -> Option<WallTime> {
+    let nanoseconds = u128::try_from(OffsetDateTime::from(time.clone()).unix_timestamp_nanos()).ok()?;
+    nanoseconds.div_ceil(MILLISECOND_NS).try_into().ok().map(WallTime)
+}
+
+/// Converts a time for the API. The latest one is in the year 9999.
+pub(super) fn timestamp(time: WallTime) -> Timestamp {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * MILLISECOND_NS as i128);
+    time.unwrap_or(Date::MAX.midnight().assume_utc()).into()
+}
+
+fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, RetentionPeriod)> {
+    let given = rule.default_retention.clone().unwrap_or_default();
+    let mode = parse_mode(given.mode.as_ref().map_or("", |mode| mode.as_str()), S3ErrorCode::MalformedXML)?;
+    let period = match (given.days, given.years) {
+        (Some(days), None) => days.try_into().map(RetentionPeriod::Days),
+        (None, Some(years)) => years.try_into().map(RetentionPeriod::Years),
+        _ => return Err(s3_error!(MalformedXML, "a default retention has either Days or Years")),
+    };
+    match period {
+        Ok(period) if (1..=DEFAULT_RETENTION_MAX.days()).contains(&period.days()) => Ok((mode, period)),
+        _ => Err(error::custom(
+            "InvalidRetentionPeriod",
+            StatusCode::BAD_REQUEST,
+            "a default retention lasts from 1 day to 100 years",
+        )),
+    }
+}
+
+/// `malformed` is the code for wrong syntax, which differs between headers and XML.
+fn parse_retention(
+    mode: Option<&str>,
+    until: Option<&Timestamp>,
+    now: WallTime,
+    malformed: S3ErrorCode,
+) -> S3Result<Option<ObjectRetention>> {
+    match (mode, until) {
+        (None, None) => Ok(None),
+        (Some(mode), Some(until)) => {
+            let mode = parse_mode(mode, malformed)?;
+            let until = wall_time(until).filter(|until| *until > now);
+            let until = until.ok_or_else(|| s3_error!(InvalidArgument, "a retention must end in the future"))?;
+            Ok(Some(ObjectRetention { mode, until }))
+        }
+        _ => Err(S3Error::with_message(malformed, "a retention needs both a mode and a date")),
+    }
+}
+
+fn parse_mode(mode: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
+    let known = [RetentionMode::Governance, RetentionMode::Compliance].into_iter().find(|known| word(*known) == mode);
+    known.ok_or_else(|| S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE"))
+}
+
+fn word(mode: RetentionMode) -> &'static str {
+    match mode {
+        RetentionMode::Governance => ObjectLockMode::GOVERNANCE,
+        RetentionMode::Compliance => ObjectLockMode::COMPLIANCE,
+    }
+}
+
+fn parse_hold(status: &str, malformed: S3ErrorCode) -> S3Result<bool> {
+    match status {
+        ObjectLockLegalHoldStatus::ON => Ok(true),
+        ObjectLockLegalHoldStatus::OFF => Ok(false),
+        _ => Err(S3Error::with_message(malformed, "the status of a legal hold is ON or OFF")),
+    }
+}
+
+fn show_hold(is_held: bool) -> ObjectLockLegalHoldStatus {
+    let status = if is_held { ObjectLockLegalHoldStatus::ON } else { ObjectLockLegalHoldStatus::OFF };
+    ObjectLockLegalHoldStatus::from_static(status)
+}
+
+fn never_set(what: &str) -> S3Error {
+    s3_error!(NoSuchObjectLockConfiguration, "the object has no {what}")
+}

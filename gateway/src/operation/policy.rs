@@ -1,0 +1,54 @@
+//! Bucket policies. A policy is stored with the grants that it stands for, and only those grants have an effect.
+
+mod action;
+mod document;
+
+use super::Operations;
+use super::unsupported::admit;
+use dfs_core::wire::metadata::{ANONYMOUS, BucketChange, BucketPolicy, EVERYONE, Principal, Versioning};
+use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+
+impl Operations {
+    pub(super) async fn put_bucket_policy(
+        &self,
+        request: S3Request<dto::PutBucketPolicyInput>,
+    ) -> S3Result<S3Response<dto::PutBucketPolicyOutput>> {
+        let context = admit(&request)?;
+        let bucket = context.bucket_details(&request.input.bucket).await?.info;
+        let text = request.input.policy.clone();
+        let grants = document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
+        context.change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants }))).await
+    }
+
+    pub(super) async fn get_bucket_policy(
+        &self,
+        request: S3Request<dto::GetBucketPolicyInput>,
+    ) -> S3Result<S3Response<dto::GetBucketPolicyOutput>> {
+        let policy = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
+        let policy = policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
+        Ok(S3Response::new(dto::GetBucketPolicyOutput { policy: Some(policy) }))
+    }
+
+    pub(super) async fn delete_bucket_policy(
+        &self,
+        request: S3Request<dto::DeleteBucketPolicyInput>,
+    ) -> S3Result<S3Response<dto::DeleteBucketPolicyOutput>> {
+        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
+    }
+
+    /// A bucket is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if `anonymous` inherits one.
+    pub(super) async fn get_bucket_policy_status(
+        &self,
+        request: S3Request<dto::GetBucketPolicyStatusInput>,
+    ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
+        let (context, bucket) = (admit(&request)?, &request.input.bucket);
+        let details = context.bucket_details(bucket).await?;
+        let grants = details.settings.policy.map(|text| document::parse(&text, bucket, false)).transpose()?;
+        let mut principals = details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));
+        let is_public = principals
+            .any(|it| matches!(it, Principal::Group(name) if name == ANONYMOUS || name == EVERYONE))
+            || !context.anonymous_rights(&details.info).await?.is_empty();
+        let policy_status = Some(dto::PolicyStatus { is_public: Some(is_public) });
+        Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))
+    }
+}

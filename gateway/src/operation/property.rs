@@ -1,0 +1,166 @@
+//! The headers and the user metadata of an object, which are extended attributes of its file.
+//!
+//! A mount can put any bytes into these attributes. A response leaves out those that no header can have.
+
+use super::acl::AclHeaders;
+use super::{acl, lock, tagging};
+use crate::context::Context;
+use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
+use dfs_core::wire::metadata::{ExtendedAttributes, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, ObjectProperties};
+use http::{HeaderName, HeaderValue};
+use s3s::dto::{self, Metadata, Timestamp, TimestampFormat};
+use s3s::{S3Request, S3Result, s3_error};
+
+/// Maximum size of the names and values of the user metadata of an object, in bytes. The same as in Amazon S3.
+const METADATA_BYTES_MAX: usize = 2048;
+
+/// What a request gives to a new object besides its bytes.
+pub(super) struct StatedProperties<'a> {
+    /// Each header that is stored, with its name.
+    pub(super) headers: [(&'static str, Option<&'a str>); 6],
+    pub(super) expires: Option<&'a Timestamp>,
+    pub(super) metadata: Option<&'a Metadata>,
+    pub(super) tagging: Option<&'a str>,
+    pub(super) lock_mode: Option<&'a dto::ObjectLockMode>,
+    pub(super) retain_until: Option<&'a Timestamp>,
+    pub(super) legal_hold: Option<&'a dto::ObjectLockLegalHoldStatus>,
+    pub(super) acl: AclHeaders<'a>,
+}
+
+/// Returns the [`StatedProperties`] of the input of a put, a copy or a new multipart upload, which have the same fields.
+macro_rules! stated_properties {
+    ($input:expr) => {
+        super::property::StatedProperties {
+            headers: [
+                ("cache-control", $input.cache_control.as_deref()),
+                ("content-disposition", $input.content_disposition.as_deref()),
+                ("content-encoding", $input.content_encoding.as_deref()),
+                ("content-language", $input.content_language.as_deref()),
+                ("content-type", $input.content_type.as_deref()),
+                ("x-amz-website-redirect-location", $input.website_redirect_location.as_deref()),
+            ],
+            expires: $input.expires.as_ref(),
+            metadata: $input.metadata.as_ref(),
+            tagging: $input.tagging.as_deref(),
+            lock_mode: $input.object_lock_mode.as_ref(),
+            retain_until: $input.object_lock_retain_until_date.as_ref(),
+            legal_hold: $input.object_lock_legal_hold_status.as_ref(),
+            acl: super::acl::AclHeaders {
+                canned: $input.acl.as_ref().map(|acl| acl.as_str()),
+                full_control: $input.grant_full_control.as_deref(),
+                read: $input.grant_read.as_deref(),
+                read_acp: $input.grant_read_acp.as_deref(),
+                write: None,
+                write_acp: $input.grant_write_acp.as_deref(),
+            },
+        }
+    };
+}
+pub(super) use stated_properties;
+
+impl StatedProperties<'_> {
+    /// Checks the properties of a new object in this bucket. Only an ACL needs a request to the leader.
+    pub(super) async fn check<I: Sync>(self, request: &S3Request<I>, bucket: &str) -> S3Result<ObjectProperties> {
+        let now = Context::of(request)?.world().wall_clock.now();
+        let lock = lock::of_headers(self.lock_mode, self.retain_until, self.legal_hold, now)?;
+        let mut extended = tagging::of_header(self.tagging.unwrap_or_default())?;
+        self.add_headers(&mut extended)?;
+        self.add_metadata(&mut extended)?;
+        check_size(&extended)?;
+        acl::check_object_acl(&Context::of(request)?, bucket, self.acl).await?;
+        Ok(ObjectProperties { extended, lock })
+    }
+
+    fn add_headers(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
+        for (name, value) in self.headers {
+            let value = value.unwrap_or_default();
+            HeaderValue::from_str(value).map_err(|_| s3_error!(InvalidArgument, "{name} is invalid"))?;
+            let value = if name == "content-encoding" { without_chunking(value) } else { value.to_owned() };
+            if !value.is_empty() {
+                extended.0.insert(format!("{HEADER_ATTRIBUTE}{name}"), value.into());
+            }
+        }
+        if let Some(expires) = self.expires {
+            let mut text = Vec::new();
+            let formatted = expires.format(TimestampFormat::HttpDate, &mut text);
+            formatted.map_err(|_| s3_error!(InvalidArgument, "expires is invalid"))?;
+            extended.0.insert(format!("{HEADER_ATTRIBUTE}expires"), text);
+        }
+        Ok(())
+    }
+
+    fn add_metadata(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
+        let mut bytes = 0;
+        for (name, value) in self.metadata.into_iter().flatten() {
+            let name = header_name(name).ok_or_else(|| s3_error!(InvalidArgument, "a name of metadata is invalid"))?;
+            bytes += name.len() + value.len();
+            extended.0.insert(format!("{METADATA_ATTRIBUTE}{name}"), value.clone().into());
+        }
+        if bytes > METADATA_BYTES_MAX {
+            return Err(s3_error!(MetadataTooLarge, "user metadata can have {METADATA_BYTES_MAX} bytes"));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if a file cannot have all these attributes.
+pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
+    if extended.bytes() > EXTENDED_ATTRIBUTES_BYTES_MAX {
+        let limit = EXTENDED_ATTRIBUTES_BYTES_MAX;
+        return Err(s3_error!(MetadataTooLarge, "headers, metadata and tags together can have {limit} bytes"));
+    }
+    Ok(())
+}
+
+/// Returns the attributes whose names begin with `start`, each with the rest of its name.
+pub(super) fn below<'a>(extended: &'a ExtendedAttributes, start: &'a str) -> impl Iterator<Item = (&'a str, &'a [u8])> {
+    extended.0.iter().filter_map(move |(name, value)| Some((name.strip_prefix(start)?, value.as_slice())))
+}
+
+/// Returns a stored header.
+pub(super) fn header(extended: &ExtendedAttributes, name: &str) -> Option<String> {
+    let value = extended.0.get(&format!("{HEADER_ATTRIBUTE}{name}"))?;
+    String::from_utf8(value.clone()).ok().filter(|text| HeaderValue::from_str(text).is_ok())
+}
+
+/// Returns the user metadata, and the number of entries that are left out. s3s encodes values that are not ASCII (RFC 2047).
+pub(super) fn metadata(extended: &ExtendedAttributes) -> (Metadata, usize) {
+    let entries = below(extended, METADATA_ATTRIBUTE);
+    let metadata: Metadata =
+        entries.filter_map(|(name, value)| header_name(name).zip(String::from_utf8(value.to_vec()).ok())).collect();
+    let missing = below(extended, METADATA_ATTRIBUTE).count() - metadata.len();
+    (metadata, missing)
+}
+
+/// Returns a name in lower case, if it can be part of the name of a header.
+fn header_name(name: &str) -> Option<String> {
+    HeaderName::from_bytes(name.as_bytes()).ok().map(|name| name.as_str().to_owned())
+}
+
+/// Removes `aws-chunked`, which describes the request and not the object.
+fn without_chunking(encodings: &str) -> String {
+    let kept = encodings.split(',').filter(|encoding| !encoding.trim().eq_ignore_ascii_case("aws-chunked"));
+    kept.collect::<Vec<_>>().join(",").trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_that_no_header_can_have_are_left_out() {
+        let stored: [(&str, &[u8]); 7] = [
+            ("user.s3.header.content-type", b"text/html\r\nset-cookie: a=b"),
+            ("user.s3.header.content-language", b"\xff"),
+            ("user.s3.header.cache-control", b"no-cache"),
+            ("user.s3.meta.Color", b"red"),
+            ("user.s3.meta.two words", b"x"),
+            ("user.s3.meta.", b"x"),
+            ("user.s3.meta.binary", b"\xff"),
+        ];
+        let extended = ExtendedAttributes(stored.map(|(name, value)| (name.to_owned(), value.to_vec())).into());
+        let headers = ["content-type", "content-language", "cache-control"].map(|name| header(&extended, name));
+        assert_eq!(headers, [None, None, Some("no-cache".to_owned())]);
+        assert_eq!(metadata(&extended), ([("color".to_owned(), "red".to_owned())].into(), 3));
+    }
+}

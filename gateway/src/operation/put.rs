@@ -1,0 +1,77 @@
+//! PutObject. s3s turns a POST form into the same operation.
+
+use super::digest::{self, with_checksum};
+use super::property::stated_properties;
+use super::unsupported::{admit_conditional, check_fields};
+use super::{Operations, condition, key};
+use crate::body::{BodySource, RequestBody};
+use crate::context::Context;
+use crate::error;
+use dfs_client::ClientError;
+use dfs_core::wire::metadata::{
+    CommitTarget, Digests, NewObject, ObjectKey, ObjectLock, PutDirectory, StoredObject, UploadTarget,
+};
+use http::header::ETAG;
+use http::{HeaderValue, Method};
+use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+
+impl Operations {
+    pub(super) async fn put_object(
+        &self,
+        mut request: S3Request<dto::PutObjectInput>,
+    ) -> S3Result<S3Response<dto::PutObjectOutput>> {
+        let (context, stream) = (&admit_conditional(&request)?, request.input.body.take());
+        let input = &request.input;
+        check_fields(input)?;
+        let body = RequestBody::new(context, stream, &request.headers, request.trailing_headers.clone(), None)?;
+        let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
+        let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());
+        let size = body.size();
+        let store = |bucket, source| async move {
+            let key = key::parse(bucket, &input.key)?;
+            let (condition, properties) = (condition.clone(), properties.clone());
+            let object = NewObject { key: key.clone(), condition, digests: None, properties };
+            if key.is_directory {
+                return put_directory(context, object, size).await;
+            }
+            let target = |digests| CommitTarget::Object(Box::new(NewObject { digests: Some(digests), ..object }));
+            upload(context, &key, source, target).await
+        };
+        let stored = body.store(&input.bucket, store).await?;
+        let checksum = digest::checksum(&stored.digests);
+        // For a form, s3s writes this value as it is, and no header.
+        let (quoted, is_form) = (format!("\"{}\"", stored.digests.etag), request.method == Method::POST);
+        let header = HeaderValue::from_str(&quoted).ok().filter(|_| is_form).map(|value| (ETAG, value));
+        let output = dto::PutObjectOutput {
+            checksum_type: checksum.checksum_type.clone(),
+            e_tag: Some(if is_form { dto::ETag::Strong(quoted) } else { digest::etag(&stored.digests) }),
+            version_id: key::new_version(stored.version),
+            ..dto::PutObjectOutput::default()
+        };
+        Ok(S3Response::with_headers(with_checksum!(checksum, output), header.into_iter().collect()))
+    }
+}
+
+/// Stores a body as the object or part that `target` returns for its digests.
+pub(super) async fn upload(
+    context: &Context,
+    key: &ObjectKey,
+    source: BodySource,
+    target: impl FnOnce(Digests) -> CommitTarget,
+) -> S3Result<StoredObject> {
+    let stage = source.stage_request(UploadTarget::Replace(key.path()));
+    let finish = |source: BodySource| {
+        let unchecked = || ClientError::Source(std::io::Error::other(crate::body::incomplete()));
+        std::future::ready(source.digests().get().map(target).ok_or_else(unchecked))
+    };
+    context.client().objects().put(source, stage, finish).await.map_err(error::of_client)
+}
+
+/// Stores an object of `size` bytes whose key ends with a slash.
+pub(super) async fn put_directory(context: &Context, object: NewObject, size: u64) -> S3Result<StoredObject> {
+    if size > 0 || object.properties.lock != ObjectLock::default() {
+        return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, without bytes or a lock"));
+    }
+    let request = PutDirectory { key: object.key, condition: object.condition, extended: object.properties.extended };
+    context.client().objects().put_directory(&request).await.map_err(error::of_client)
+}

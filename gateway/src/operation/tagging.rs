@@ -1,0 +1,124 @@
+//! The tags of an object, which are extended attributes of its file.
+
+use super::unsupported::admit;
+use super::version::{Lookup, OpenedVersion};
+use super::{Operations, key, property};
+use crate::context::Context;
+use crate::error;
+use dfs_core::wire::metadata::{ChangeObject, ExtendedAttributes, ObjectChange, TAG_ATTRIBUTE};
+use percent_encoding::percent_decode_str;
+use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
+use std::collections::BTreeMap;
+
+/// Maximum number of tags of an object. This limit and the next two are those of Amazon S3.
+const TAGS_MAX: usize = 10;
+const KEY_CHARACTERS_MAX: usize = 128;
+const VALUE_CHARACTERS_MAX: usize = 256;
+
+type Tags = BTreeMap<String, String>;
+
+impl Operations {
+    pub(super) async fn get_object_tagging(
+        &self,
+        request: S3Request<dto::GetObjectTaggingInput>,
+    ) -> S3Result<S3Response<dto::GetObjectTaggingOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
+        let opened = OpenedVersion::open(&context, lookup).await?;
+        let tag = |(key, value): (&str, &str)| dto::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
+        let tag_set = stored(&opened.object.extended).map(tag).collect();
+        Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set, version_id: opened.version_id() }))
+    }
+
+    pub(super) async fn put_object_tagging(
+        &self,
+        request: S3Request<dto::PutObjectTaggingInput>,
+    ) -> S3Result<S3Response<dto::PutObjectTaggingOutput>> {
+        let (context, input) = (admit(&request)?, request.input);
+        let stated = input.tagging.tag_set.into_iter();
+        let tags = check(stated.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
+        let version_id = replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags).await?;
+        Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id }))
+    }
+
+    pub(super) async fn delete_object_tagging(
+        &self,
+        request: S3Request<dto::DeleteObjectTaggingInput>,
+    ) -> S3Result<S3Response<dto::DeleteObjectTaggingOutput>> {
+        let (context, input) = (admit(&request)?, &request.input);
+        let version = input.version_id.as_deref();
+        let version_id = replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
+        Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))
+    }
+}
+
+/// Replaces the tags of a version, and returns its id.
+async fn replace(
+    context: &Context,
+    bucket: &str,
+    key: &str,
+    version: Option<&str>,
+    tags: &Tags,
+) -> S3Result<Option<String>> {
+    let version = key::parse_version(version)?;
+    let change = |bucket| async move {
+        let change = ChangeObject { key: key::parse(bucket, key)?, version, change: ObjectChange::Tags(tags.clone()) };
+        context.client().objects().change(&change).await.map_err(error::of_client)
+    };
+    Ok(context.in_bucket(bucket, change).await?.map(|version| version.to_string()))
+}
+
+/// Returns the attributes for the tags in `x-amz-tagging`, which has the form of a query string.
+pub(super) fn of_header(header: &str) -> S3Result<ExtendedAttributes> {
+    let decode = |text: &str| {
+        let decoded = percent_decode_str(&text.replace('+', " ")).decode_utf8().map(String::from);
+        decoded.map_err(|_| s3_error!(InvalidTag, "a tag is not UTF-8"))
+    };
+    let pairs = header.split('&').filter(|pair| !pair.is_empty());
+    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    let tags = check(pairs.map(|(key, value)| Ok((decode(key)?, decode(value)?))))?;
+    let attributes = tags.into_iter().map(|(key, value)| (format!("{TAG_ATTRIBUTE}{key}"), value.into_bytes()));
+    Ok(ExtendedAttributes(attributes.collect()))
+}
+
+/// Returns the tags of an object, without those that a mount has given bytes that XML cannot have.
+pub(super) fn stored(extended: &ExtendedAttributes) -> impl Iterator<Item = (&str, &str)> {
+    let tags = property::below(extended, TAG_ATTRIBUTE);
+    let tags = tags.filter_map(|(key, value)| Some((key, str::from_utf8(value).ok()?)));
+    tags.filter(|(key, value)| !key.is_empty() && is_printable(key) && is_printable(value))
+}
+
+fn check(stated: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Tags> {
+    let mut tags = Tags::new();
+    for tag in stated {
+        let (key, value) = tag?;
+        if !(1..=KEY_CHARACTERS_MAX).contains(&key.chars().count()) || !is_printable(&key) {
+            return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {KEY_CHARACTERS_MAX} printable characters"));
+        }
+        if value.chars().count() > VALUE_CHARACTERS_MAX || !is_printable(&value) {
+            return Err(s3_error!(InvalidTag, "a tag's value has up to {VALUE_CHARACTERS_MAX} printable characters"));
+        }
+        if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
+            return Err(s3_error!(InvalidTag, "an object has up to {TAGS_MAX} tags, and their keys differ"));
+        }
+    }
+    Ok(tags)
+}
+
+fn is_printable(text: &str) -> bool {
+    text.chars().all(|character| !character.is_control() && key::fits_xml(character))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_that_xml_cannot_have_are_no_tags() {
+        let mut extended = of_header("a+b=c%26d&bare").unwrap();
+        for (key, value) in [("binary", &b"\xff"[..]), ("bell", b"\x07"), ("\x01", b"x"), ("", b"x")] {
+            extended.0.insert(format!("{TAG_ATTRIBUTE}{key}"), value.to_vec());
+        }
+        assert_eq!(stored(&extended).collect::<Vec<_>>(), [("a b", "c&d"), ("bare", "")]);
+    }
+}

@@ -1,0 +1,108 @@
+//! Limits that all users of a gateway share: memory for transfers, and running requests.
+//!
+//! One user gets at most half of a pool, with all its keys together. Anonymous requests together get a quarter.
+
+use crate::limit::PERMIT_WAIT;
+use dfs_transport::lock::Mutex;
+use s3s::{S3Error, S3Result, s3_error};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A number of units, which are granted in the order of the requests.
+pub(crate) struct Pool {
+    units: u32,
+    free: Arc<Semaphore>,
+    /// One record for each user that holds or awaits units.
+    shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
+}
+
+/// Units of a [`Pool`]. Dropping the permit returns them.
+pub(crate) struct PoolPermit {
+    of_share: OwnedSemaphorePermit,
+    of_pool: OwnedSemaphorePermit,
+}
+
+/// Returns the error for a request that has waited too long for a permit.
+pub(crate) fn slow_down() -> S3Error {
+    s3_error!(SlowDown, "the gateway is busy; retry with fewer requests at once")
+}
+
+impl Pool {
+    /// Creates a pool of this size.
+    pub(crate) fn new(units: u32) -> Pool {
+        Pool { units, free: Arc::new(Semaphore::new(units as usize)), shares: Mutex::default() }
+    }
+
+    /// Returns the number of units that are taken.
+    pub(crate) fn used(&self) -> u64 {
+        u64::from(self.units) - self.free.available_permits() as u64
+    }
+
+    fn share_units(&self, user: Option<&str>) -> u32 {
+        (self.units / if user.is_some() { 2 } else { 4 }).max(1)
+    }
+
+    fn share(&self, user: Option<&str>) -> Arc<Semaphore> {
+        let (name, mut shares) = (user.map(str::to_owned), self.shares.lock());
+        shares.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            shares.retain(|_, share| share.strong_count() > 0);
+            let share = Arc::new(Semaphore::new(self.share_units(user) as usize));
+            shares.insert(name, Arc::downgrade(&share));
+            share
+        })
+    }
+
+    /// Takes units, but no more than the user's share. Fails with `SlowDown` if they are not free soon.
+    pub(crate) async fn take(&self, user: Option<&str>, units: u32) -> S3Result<PoolPermit> {
+        let (share, units) = (self.share(user), units.min(self.share_units(user)));
+        let taking = async {
+            let of_share = share.acquire_many_owned(units).await.ok()?;
+            Some(PoolPermit { of_share, of_pool: Arc::clone(&self.free).acquire_many_owned(units).await.ok()? })
+        };
+        tokio::time::timeout(PERMIT_WAIT, taking).await.ok().flatten().ok_or_else(slow_down)
+    }
+
+    /// Takes one unit. Fails with `SlowDown` if none is free now.
+    pub(crate) fn take_one(&self, user: Option<&str>) -> S3Result<PoolPermit> {
+        Pool::try_take(self.share(user), Arc::clone(&self.free), 1).ok_or_else(slow_down)
+    }
+
+    fn try_take(share: Arc<Semaphore>, pool: Arc<Semaphore>, units: u32) -> Option<PoolPermit> {
+        let of_share = share.try_acquire_many_owned(units).ok()?;
+        Some(PoolPermit { of_share, of_pool: pool.try_acquire_many_owned(units).ok()? })
+    }
+}
+
+impl PoolPermit {
+    /// Adds up to `steps` times `step` units without waiting, and returns the number of steps. It takes at most a quarter of
+    /// what is free, so that later requests still get their minimum.
+    pub(crate) fn grow(&mut self, step: u32, steps: u32) -> u32 {
+        let (share, pool) = (Arc::clone(self.of_share.semaphore()), Arc::clone(self.of_pool.semaphore()));
+        let spare = u32::try_from(share.available_permits().min(pool.available_permits()) / 4).unwrap_or(u32::MAX);
+        let steps = steps.min(spare / step.max(1));
+        Pool::try_take(share, pool, step * steps).map_or(0, |more| {
+            self.of_share.merge(more.of_share);
+            self.of_pool.merge(more.of_pool);
+            steps
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_user_gets_half_and_leaves_the_rest_to_others() {
+        let pool = Pool::new(100);
+        let greedy = pool.take(Some("greedy"), 1000).await.unwrap();
+        assert_eq!(pool.used(), 50);
+        assert_eq!(pool.take(Some("greedy"), 1).await.err().unwrap().code().as_str(), "SlowDown");
+        let (_anonymous, _other) = (pool.take(None, 1000).await.unwrap(), pool.take(Some("other"), 25).await.unwrap());
+        assert!(pool.take_one(Some("late")).is_err());
+        let (waited, ()) = tokio::join!(pool.take(Some("late"), 10), async { drop(greedy) });
+        let mut late = waited.unwrap();
+        assert_eq!((late.grow(4, 8), pool.used()), (2, 68));
+    }
+}

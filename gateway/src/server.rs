@@ -1,0 +1,138 @@
+//! Accepts the connections of one thread. Each thread has its own listener and its own client of the cluster.
+
+mod connection;
+mod socket;
+
+pub(crate) use connection::{Activity, RunningRequest};
+
+use crate::context::Context;
+use crate::exchange::{LibrarySettings, plain};
+use crate::gateway::Gateway;
+use crate::limit::{HEAD_BYTES_MAX, IDLE_WHEN_CROWDED, STALL, STOP_TIME};
+use crate::metrics;
+use crate::tls::TlsCertificate;
+use dfs_client::{Client, World};
+use dfs_core::wire::metadata::AccessKeyInfo;
+use futures_util::stream::{self, StreamExt};
+use http::{HeaderValue, Request, StatusCode, header};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+/// The pause after a failure to accept, which usually means that the process has no file descriptor left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of requests for metrics at once.
+const SCRAPES_MAX: usize = 8;
+const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Serves a gateway on the current thread.
+pub struct Server {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) world: World,
+    pub(crate) client: Client,
+    pub(crate) library: LibrarySettings,
+}
+
+impl Server {
+    /// Creates a server. `client` has the role of a gateway.
+    #[must_use]
+    pub fn new(gateway: Arc<Gateway>, world: World, client: Client) -> Arc<Server> {
+        Arc::new(Server { gateway, world, client, library: LibrarySettings::new() })
+    }
+
+    /// Returns the context of a request with this key.
+    pub(crate) fn context(&self, key: Option<&AccessKeyInfo>) -> Context {
+        Context::new(&self.gateway, &self.world, &self.client, key)
+    }
+
+    /// Serves S3 until `stop` completes. Then it closes the listener, and waits up to a minute for running requests.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<TlsCertificate>>, stop: impl Future) {
+        // Each connection has a receiver, so the sender also knows when all have ended.
+        let stopping = watch::Sender::new(false);
+        tokio::select! {
+            _ = stop => {}
+            () = self.accept_all(listener, tls.map(TlsCertificate::acceptor), &stopping) => {}
+        }
+        stopping.send_replace(true);
+        if timeout(STOP_TIME, stopping.closed()).await.is_err() {
+            tracing::warn!(connections = stopping.receiver_count(), "ending requests that have not finished");
+        }
+    }
+
+    async fn accept_all(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        tls: Option<TlsAcceptor>,
+        stopping: &watch::Sender<bool>,
+    ) {
+        loop {
+            let (stream, peer) = accept(&listener).await;
+            let (place, connections) = (self.place().await, self.gateway.metrics.connections.clone());
+            let serving = connection::serve(Arc::clone(self), stream, peer, tls.clone(), stopping.subscribe());
+            self.world.scope.spawn(async move {
+                connections.inc();
+                serving.await;
+                connections.dec();
+                drop(place);
+            });
+        }
+    }
+
+    /// Waits until the gateway may have another connection. Meanwhile, those without an admitted request are asked to close.
+    async fn place(&self) -> Option<OwnedSemaphorePermit> {
+        let mut place = pin!(Arc::clone(&self.gateway.connections).acquire_owned());
+        loop {
+            match timeout(IDLE_WHEN_CROWDED / 4, &mut place).await {
+                Ok(place) => return place.ok(),
+                Err(_) => self.gateway.crowded.notify_waiters(),
+            }
+        }
+    }
+}
+
+impl Gateway {
+    /// Serves `/metrics` over HTTP, until the future is dropped.
+    pub async fn serve_metrics(self: Arc<Self>, listener: TcpListener) {
+        let respond = |request: Request<_>| {
+            let mut response = plain(StatusCode::NOT_FOUND, "see /metrics\n".to_owned());
+            if request.uri().path() == "/metrics" {
+                response = plain(StatusCode::OK, metrics::encode(&self));
+                response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
+            }
+            std::future::ready(Ok::<_, Infallible>(response))
+        };
+        let streams = stream::repeat(()).then(|()| accept(&listener));
+        let serving = streams.for_each_concurrent(SCRAPES_MAX, |(stream, _)| {
+            let scrape = http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
+            async move { drop(timeout(STALL, scrape).await) }
+        });
+        serving.await;
+    }
+}
+
+fn http() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(STALL).max_buf_size(HEAD_BYTES_MAX);
+    // A request whose client has hung up runs to its end. So an upload is committed or aborted, and not left open.
+    builder.half_close(true);
+    builder
+}
+
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => tracing::warn!(%error, "cannot accept a connection"),
+        }
+        sleep(ACCEPT_PAUSE).await;
+    }
+}

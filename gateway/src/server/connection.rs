@@ -1,0 +1,175 @@
+//! One connection: its handshake, its requests, and its end.
+
+use super::socket::WatchedSocket;
+use super::{Server, http};
+use crate::exchange;
+use crate::limit::{HANDSHAKE_TIME, IDLE_WHEN_CROWDED, LINGER};
+use dfs_transport::lock::Mutex;
+use futures_util::FutureExt;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+/// Whether a connection is in use.
+pub(crate) struct Activity {
+    peer: SocketAddr,
+    /// What the connection does, and since when.
+    phase: Mutex<(Phase, Instant)>,
+    /// True if the last request had a right signature.
+    is_signed: AtomicBool,
+    /// True while bytes of a response wait for the client.
+    pub(super) is_blocked: AtomicBool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// No request runs.
+    Idle,
+    /// A request runs that counts against nobody's share yet.
+    Arriving,
+    /// A request runs that counts against the share of its user.
+    Admitted,
+}
+
+impl Activity {
+    fn enter(&self, phase: Phase) {
+        *self.phase.lock() = (phase, Instant::now());
+    }
+
+    /// Notes that the running request has got its permit.
+    pub(crate) fn admit(&self, is_signed: bool) {
+        self.is_signed.store(is_signed, Ordering::Relaxed);
+        self.enter(Phase::Admitted);
+    }
+
+    /// Returns the phase once it has lasted for a moment. Until then, a request may be on its way.
+    fn lasting_phase(&self) -> Option<Phase> {
+        let (phase, since) = *self.phase.lock();
+        (since.elapsed() >= IDLE_WHEN_CROWDED).then_some(phase)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.lasting_phase() == Some(Phase::Idle) && !self.is_blocked.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the connection has to give its place to another one. Shares bound the admitted requests.
+    fn is_dispensable(&self) -> bool {
+        let is_delivering = self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
+        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted) && !is_delivering
+    }
+}
+
+/// Marks its connection as in use until it is dropped.
+pub(crate) struct RunningRequest(Arc<Activity>);
+
+impl RunningRequest {
+    fn begin(activity: &Arc<Activity>) -> RunningRequest {
+        activity.is_signed.store(false, Ordering::Relaxed);
+        activity.enter(Phase::Arriving);
+        RunningRequest(Arc::clone(activity))
+    }
+
+    /// Returns the state of the connection.
+    pub(crate) fn activity(&self) -> Arc<Activity> {
+        Arc::clone(&self.0)
+    }
+
+    /// Returns the address of the client, or of its proxy.
+    pub(crate) fn peer(&self) -> SocketAddr {
+        self.0.peer
+    }
+}
+
+impl Drop for RunningRequest {
+    fn drop(&mut self) {
+        self.0.enter(Phase::Idle);
+    }
+}
+
+/// Serves a connection until it ends, its place is needed, or it is idle while the gateway stops.
+pub(super) async fn serve(
+    server: Arc<Server>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    stopping: watch::Receiver<bool>,
+) {
+    let phase = Mutex::new((Phase::Idle, Instant::now()));
+    let activity = Arc::new(Activity { peer, phase, is_signed: false.into(), is_blocked: false.into() });
+    // Without this option, responses are only slower.
+    let _ = stream.set_nodelay(true);
+    let socket = WatchedSocket::new(stream, Arc::clone(&activity));
+    let serving = async {
+        match tls {
+            None => serve_requests(&server, socket, &activity, stopping.clone()).await,
+            Some(tls) => {
+                if let Ok(Ok(secured)) = timeout(HANDSHAKE_TIME, Box::pin(tls.accept(socket))).await {
+                    Box::pin(serve_requests(&server, secured, &activity, stopping.clone())).await;
+                }
+            }
+        }
+    };
+    let unwanted = async {
+        loop {
+            let is_unwanted = tokio::select! {
+                () = server.gateway.crowded.notified() => activity.is_dispensable(),
+                () = stopped(stopping.clone()).then(|()| sleep(IDLE_WHEN_CROWDED / 10)) => activity.is_idle(),
+            };
+            if is_unwanted {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = serving => {}
+        () = unwanted => {}
+    }
+}
+
+async fn stopped(mut stopping: watch::Receiver<bool>) {
+    let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
+}
+
+async fn serve_requests(
+    server: &Arc<Server>,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    activity: &Arc<Activity>,
+    stopping: watch::Receiver<bool>,
+) {
+    let service = service_fn(|request| {
+        let response = exchange::serve(Arc::clone(server), request, RunningRequest::begin(activity));
+        response.map(Ok::<_, Infallible>).boxed()
+    });
+    let ended = {
+        let mut connection = pin!(http().serve_connection(TokioIo::new(&mut stream), service));
+        tokio::select! {
+            biased;
+            ended = &mut connection => ended,
+            () = stopped(stopping) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
+    if let Err(error) = &ended {
+        tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
+    }
+    // After other errors there is no response to protect, and a response that has failed must not end cleanly.
+    if ended.err().is_none_or(|error| error.is_parse()) {
+        let lingering = async {
+            let _ = stream.shutdown().await;
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        };
+        let _ = timeout(LINGER, lingering).await;
+    }
+}

@@ -1,0 +1,123 @@
+//! The certificate that the gateway shows to S3 clients. It is not the one with which the gateway joins the cluster.
+
+use dfs_transport::lock::Mutex;
+use dfs_transport::world::Scope;
+use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_rustls::TlsAcceptor;
+
+/// The pause between two reads of the files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Where a certificate is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The PEM file with the certificate, followed by those of intermediate authorities.
+    pub certificate: PathBuf,
+    /// The PEM file with the private key.
+    pub key: PathBuf,
+}
+
+/// Why a certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file cannot be read.
+    #[error("cannot read {}: {cause}", path.display())]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// The error from the operating system.
+        cause: std::io::Error,
+    },
+    /// A file does not contain what it should. The message quotes nothing, because it may be a key.
+    #[error("{} has no {expected} in PEM format", path.display())]
+    Malformed {
+        /// The file.
+        path: PathBuf,
+        /// What it should contain.
+        expected: &'static str,
+    },
+    /// The key is of an unsupported kind, or belongs to another certificate.
+    #[error("tls_key cannot be used with tls_certificate: {0}")]
+    Unusable(#[from] rustls::Error),
+}
+
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only TLS library of this project")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+impl TlsFiles {
+    fn read(&self) -> Result<CertifiedKey, TlsError> {
+        let malformed = |path: &Path, expected, cause| match cause {
+            Some(pem::Error::Io(cause)) => TlsError::Unreadable { path: path.to_owned(), cause },
+            _ => TlsError::Malformed { path: path.to_owned(), expected },
+        };
+        let chain =
+            match CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+                Ok(chain) if !chain.is_empty() => chain,
+                failed => return Err(malformed(&self.certificate, "certificate", failed.err())),
+            };
+        let key = PrivateKeyDer::from_pem_file(&self.key);
+        let key = key.map_err(|cause| malformed(&self.key, "private key", Some(cause)))?;
+        Ok(CertifiedKey::from_der(chain, key, &provider())?)
+    }
+}
+
+/// A certificate that follows its files.
+#[derive(Debug)]
+pub struct TlsCertificate {
+    files: TlsFiles,
+    current: Mutex<Arc<CertifiedKey>>,
+}
+
+impl TlsCertificate {
+    /// Reads a certificate and its key.
+    ///
+    /// # Errors
+    /// A file cannot be read, or the two do not belong together.
+    pub fn load(files: TlsFiles) -> Result<Arc<TlsCertificate>, TlsError> {
+        Ok(Arc::new(TlsCertificate { current: Mutex::new(Arc::new(files.read()?)), files }))
+    }
+
+    /// Reads the files regularly, until the future is dropped. While they are unusable, the last certificate stays.
+    pub async fn reload(self: Arc<Self>, scope: Scope) {
+        let mut was_usable = true;
+        loop {
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            let files = self.files.clone();
+            let Ok(read) = scope.blocking(move || files.read()).await else { return };
+            if let (Err(error), true) = (&read, std::mem::replace(&mut was_usable, read.is_ok())) {
+                tracing::warn!(%error, "keeping the old TLS certificate");
+            }
+            if let Ok(read) = read.map(Arc::new) {
+                let old = std::mem::replace(&mut *self.current.lock(), Arc::clone(&read));
+                if old.cert != read.cert {
+                    tracing::info!("using a new TLS certificate");
+                }
+            }
+        }
+    }
+
+    /// Returns an acceptor for TLS 1.2 and 1.3 that always shows the current certificate.
+    pub(crate) fn acceptor(self: Arc<Self>) -> TlsAcceptor {
+        let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.expect("ring supports the default versions");
+        let mut config = builder.with_no_client_auth().with_cert_resolver(self);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        TlsAcceptor::from(Arc::new(config))
+    }
+}
+
+impl ResolvesServerCert for TlsCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.lock()))
+    }
+}

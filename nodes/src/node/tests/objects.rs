@@ -1,0 +1,292 @@
+//! Tests buckets, objects and access keys with the client library, as a gateway uses it.
+
+use super::*;
+use dfs_client::{Client, ClientError, ClientSettings, DownloadRequest, StageRequest};
+use dfs_core::range::FileSpan;
+use dfs_core::wire::metadata::*;
+use std::collections::BTreeSet;
+use tokio::io::AsyncWriteExt;
+
+/// The user `alice` with a key and a bucket, and a gateway.
+struct Tenant {
+    admin: Client,
+    gateway: Client,
+    key: AccessKey,
+    /// The gateway, for this key.
+    signed: Client,
+    bucket: InodeId,
+}
+
+const DIGESTS: Digests = Digests { etag: Etag { digest: [7; 16], parts: None }, checksum: None };
+
+fn connect(cluster: &TestCluster, role: Role, name: &str) -> Client {
+    Client::new(&cluster.world, cluster.identity(role, name), [cluster.metadata], ClientSettings::default()).unwrap()
+}
+
+async fn create_bucket(client: &Client, name: &str) -> InodeId {
+    let (name, acl) = (name.parse().unwrap(), BucketAcl::new());
+    let request = CreateBucket { name, owner: None, adopts: false, has_locking: false, acl };
+    client.buckets().create(&request).await.unwrap().directory
+}
+
+fn new_object(key: &ObjectKey, digests: Option<Digests>) -> CommitTarget {
+    let (condition, properties) = Default::default();
+    CommitTarget::Object(Box::new(NewObject { key: key.clone(), condition, digests, properties }))
+}
+
+fn stage_request(key: &ObjectKey) -> StageRequest<'static> {
+    StageRequest::new(UploadTarget::Replace(key.path()))
+}
+
+fn content(size: u32) -> Bytes {
+    (0..size).map(|place| (place % 251) as u8).collect()
+}
+
+impl Tenant {
+    async fn new(cluster: &TestCluster) -> Tenant {
+        let (admin, gateway) = (connect(cluster, Role::Admin, "root"), connect(cluster, Role::Gateway, "1"));
+        admin.users().add("alice", None).await.unwrap();
+        admin.buckets().set_limit("alice", 2).await.unwrap();
+        let key = admin.access_keys().create(Some("alice")).await.unwrap();
+        let signed = gateway.signed_by(key.info.signer());
+        Tenant { bucket: create_bucket(&signed, "first").await, admin, gateway, key, signed }
+    }
+
+    fn object(&self, key: &str) -> ObjectKey {
+        ObjectKey::new(self.bucket, key).unwrap()
+    }
+
+    async fn put(&self, key: &ObjectKey, body: Bytes) -> Result<StoredObject, ClientError> {
+        let finish = async |rest: Bytes| {
+            assert!(rest.is_empty(), "the body was read to its end");
+            Ok(new_object(key, Some(DIGESTS)))
+        };
+        self.signed.objects().put(body, stage_request(key), finish).await
+    }
+
+    async fn open(&self, key: &ObjectKey) -> Result<OpenedObject, ClientError> {
+        let request = OpenObject { key: key.clone(), version: None, parts: PartRange::default(), locates: true };
+        self.signed.objects().open(&request).await
+    }
+
+    async fn get(&self, key: &ObjectKey, span: FileSpan) -> Vec<u8> {
+        let object = self.open(key).await.unwrap();
+        self.signed.objects().read(&object, span, &DownloadRequest::default()).unwrap().read_all().await.unwrap()
+    }
+
+    async fn uploads(&self) -> usize {
+        let request = ListUploads { prefix: "".into(), after: None, limit: 9 };
+        self.admin.tree().list_uploads_page(&request).await.unwrap().uploads.len()
+    }
+}
+
+async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
+    let end = Instant::now() + 5 * PATIENCE;
+    while !is_true().await {
+        assert!(Instant::now() < end, "{what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn objects_are_stored_read_and_copied_also_to_other_buckets() {
+    let (cluster, _metadata, _storage, _) = TestCluster::serving().await;
+    let (it, all) = (Tenant::new(&cluster).await, FileSpan::from(0..u64::MAX));
+    let (key, objects) = (it.object("a/b"), it.signed.objects());
+    let [near, far] = [it.bucket, create_bucket(&it.signed, "second").await].map(|to| ObjectKey::new(to, "c").unwrap());
+    for size in [0, 100, 5_000_000] {
+        assert_eq!(it.put(&key, content(size)).await.unwrap().digests, DIGESTS);
+        assert!(it.get(&key, all).await == content(size));
+        let source = it.open(&key).await.unwrap();
+        let copied = objects.copy_shared(&source, None, new_object(&far, None)).await.unwrap();
+        assert_eq!(copied.expect("whole blobs are shared").digests, DIGESTS);
+        assert!(it.get(&far, all).await == content(size));
+    }
+    let (source, span) = (it.open(&key).await.unwrap(), FileSpan::from(4_000_000..4_500_000));
+    let expected = content(4_500_000).split_off(4_000_000);
+    assert!(it.get(&key, span).await == expected);
+    for (to, is_shared) in [(&near, true), (&far, false)] {
+        let shared = objects.copy_shared(&source, Some(span), new_object(to, None)).await.unwrap();
+        assert_eq!(shared.is_some(), is_shared);
+        assert_ne!(objects.copy(&source, Some(span), new_object(to, None)).await.unwrap().digests, DIGESTS);
+        assert!(it.get(to, all).await == expected);
+    }
+}
+
+#[tokio::test]
+async fn a_put_that_is_rejected_or_dropped_stores_nothing_and_leaves_no_upload() {
+    let (cluster, _metadata, _storage, _) = TestCluster::serving().await;
+    let it = Tenant::new(&cluster).await;
+    let (key, objects) = (it.object("a"), it.signed.objects());
+    for (size, open_uploads) in [(100, 0), (2_000_000, 1)] {
+        let reject = async |_| {
+            assert_eq!(it.uploads().await, open_uploads, "a small body needs no open upload");
+            Err(ClientError::TooManyChunks)
+        };
+        let rejected = objects.put(content(size), stage_request(&key), reject).await;
+        assert!(matches!(rejected, Err(ClientError::TooManyChunks)), "{rejected:?}");
+        assert_eq!(it.uploads().await, 0);
+    }
+    let (mut sender, body) = tokio::io::duplex(5_000_000);
+    sender.write_all(&content(5_000_000)).await.unwrap();
+    let sent = it.gateway.sent_bytes();
+    let finish = async |_| Ok::<_, ClientError>(new_object(&key, None));
+    tokio::select! {
+        biased;
+        put = objects.put(dfs_client::ReaderSource(body), stage_request(&key), finish) => panic!("{put:?}"),
+        () = until("a chunk is under way", async || it.gateway.sent_bytes() > sent + 1_000_000) => {}
+    }
+    until("the upload is aborted", async || it.uploads().await == 0).await;
+    assert!(matches!(it.open(&key).await, Err(ClientError::NotFound { .. })));
+}
+
+#[tokio::test]
+async fn listings_and_deletions_span_several_requests() {
+    let mut cluster = TestCluster::new();
+    let _metadata = cluster.metadata_node().await;
+    let it = Tenant::new(&cluster).await;
+    // These keys fill more than one page, and more than one request to delete.
+    let directory = vec!["d".repeat(250); 16].join("/");
+    let names = Vec::from_iter((0..100).map(|number| format!("{directory}/{number:03}")));
+    let keys = Vec::from_iter(names.iter().map(|name| it.object(name)));
+    futures_util::future::try_join_all(keys.iter().map(|key| it.put(key, Bytes::new()))).await.unwrap();
+    let (prefix, delimiter, after) = Default::default();
+    let selection = KeySelection { bucket: it.bucket, prefix, delimiter, after, limit: 90 };
+    let objects = it.signed.objects();
+    for page in [objects.list(selection.clone()).await, objects.list_versions(selection.clone(), None).await] {
+        let KeyPage { items, more, .. } = page.unwrap();
+        assert_eq!((items.len(), more), (90, true));
+        assert!(items.iter().zip(&names).all(|(item, name)| matches!(item, KeyItem::One(one) if one.key == *name)));
+    }
+    let deletion = |key| DeleteObject { key, version: None, condition: ObjectCondition::default() };
+    assert_eq!(
+        objects.delete(&Vec::from_iter(keys.into_iter().map(deletion)), false).await.unwrap(),
+        vec![Ok(None); 100]
+    );
+    assert_eq!(objects.list(selection).await.unwrap().items, []);
+}
+
+#[tokio::test]
+async fn a_refused_request_without_a_key_writes_no_log_entry() {
+    let mut cluster = TestCluster::new();
+    let _metadata = cluster.metadata_node().await;
+    let it = Tenant::new(&cluster).await;
+    let anonymous = it.gateway.signed_by(Signer::Anonymous);
+    let request = CreateMultipart { key: it.object("a"), properties: ObjectProperties::default(), checksum: None };
+    let applied = async || it.admin.admin().who_leads().await.unwrap().applied;
+    let before = applied().await;
+    for _ in 0..100 {
+        anonymous.objects().create_multipart(&request).await.unwrap_err();
+    }
+    assert!(applied().await < before + 50, "the leader writes only a few entries of its own");
+    let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Write.into())]);
+    it.signed.buckets().change(it.bucket, BucketChange::Acl(acl)).await.unwrap();
+    anonymous.objects().create_multipart(&request).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_leader_deletes_the_objects_that_a_lifecycle_rule_selects() {
+    let mut cluster = TestCluster::new();
+    let metadata = cluster.metadata_node().await;
+    let it = Tenant::new(&cluster).await;
+    let [kept, expired] = ["kept", "old/a"].map(|key| it.object(key));
+    for key in [&kept, &expired] {
+        it.put(key, Bytes::new()).await.unwrap();
+    }
+    let filter = ObjectFilter { prefix: "old/".to_owned(), ..ObjectFilter::default() };
+    let expiry = Some(ObjectExpiry::Date(dfs_core::time::WallTime(0)));
+    let rule = LifecycleRule { is_enabled: true, filter, expiry, ..LifecycleRule::default() };
+    it.signed.buckets().change(it.bucket, BucketChange::Lifecycle(vec![rule])).await.unwrap();
+    // The first pass begins half a minute after the start of a node, and the second one much later.
+    metadata.stop().await;
+    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    let _metadata = cluster.start(NodeSettings { listen: cluster.metadata, ..cluster.settings(role, 1) }).await;
+    until("the object expires", async || matches!(it.open(&expired).await, Err(ClientError::NotFound { .. }))).await;
+    it.open(&kept).await.unwrap();
+}
+
+async fn backup(admin: &Client) -> Vec<u8> {
+    let mut page = admin.admin().read_backup(None).await.unwrap();
+    let mut bytes = page.bytes;
+    while page.next.is_some() {
+        page = admin.admin().read_backup(page.next).await.unwrap();
+        bytes.extend(page.bytes);
+    }
+    bytes
+}
+
+#[tokio::test]
+async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported() {
+    let mut cluster = TestCluster::new();
+    let metadata = cluster.metadata_node().await;
+    let it = Tenant::new(&cluster).await;
+    let (id, foreign) = ("imported-key".parse().unwrap(), "the-secret-of-another-system".parse().unwrap());
+    let keys = [it.key.clone(), it.admin.access_keys().import(id, foreign, Some("alice")).await.unwrap()];
+    assert_eq!(keys[1].secret.reveal(), "the-secret-of-another-system");
+    let secret = it.admin.access_keys().export_secret().await.unwrap();
+    let check = |backup: &[u8]| {
+        let has = |text: &[u8]| backup.windows(text.len()).any(|window| window == text);
+        assert!(keys.iter().all(|key| has(key.info.id.as_str().as_bytes())), "the backup is not compressed");
+        assert!(!has(&secret.0) && !keys.iter().any(|key| has(key.secret.reveal().as_bytes())));
+    };
+    let (saved, path) = (backup(&it.admin).await, cluster.directory.path().join("saved.backup"));
+    check(&saved);
+    std::fs::write(&path, saved).unwrap();
+    metadata.stop().await;
+
+    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    let data = cluster.directory.path().join("recovered");
+    let settings = NodeSettings { data, listen: cluster.metadata, ..cluster.settings(role, 1) };
+    let environment = Environment {
+        world: World::production("recovery"),
+        identity: cluster.identity(Role::Metadata, "1"),
+        disk: Arc::new(DirectoryDisk::open(&settings.data).unwrap()),
+        stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
+        machine: None,
+    };
+    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new()).await.unwrap().unwrap();
+    let metadata = cluster.start(settings).await;
+    let (admin, gateway) = (connect(&cluster, Role::Admin, "root"), connect(&cluster, Role::Gateway, "1"));
+    for key in &keys {
+        let lost = gateway.access_keys().fetch(&key.info.id).await.unwrap_err();
+        assert_eq!(lost.bucket_refusal(), Some(&BucketRefusal::SecretLost));
+    }
+    let wrong = admin.access_keys().import_secret(KeySecret([1; 32])).await;
+    assert!(matches!(wrong, Err(ClientError::Refused(Refusal::NotFound))), "{wrong:?}");
+    admin.access_keys().import_secret(secret).await.unwrap();
+    for key in &keys {
+        assert_eq!(gateway.access_keys().fetch(&key.info.id).await.unwrap(), *key);
+        assert_eq!(gateway.signed_by(key.info.signer()).buckets().list().await.unwrap()[0].directory, it.bucket);
+    }
+    check(&backup(&admin).await);
+    metadata.stop().await;
+}
+
+#[tokio::test]
+async fn events_name_the_user_of_an_access_key() {
+    let mut cluster = TestCluster::new();
+    let _metadata = cluster.metadata_node().await;
+    let it = Tenant::new(&cluster).await;
+    let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Read.into())]);
+    it.signed.buckets().change(it.bucket, BucketChange::Acl(acl)).await.unwrap();
+    it.signed.buckets().remove(it.bucket, false).await.unwrap();
+    it.admin.access_keys().export_secret().await.unwrap();
+    it.admin.access_keys().revoke(&it.key.info.id).await.unwrap();
+    let texts = async || {
+        let events = it.admin.admin().events(0).await.unwrap();
+        Vec::from_iter(events.iter().map(|(number, event)| dfs_client::report::EventReport::new(*number, event).text))
+    };
+    until("the events are written", async || texts().await.iter().any(|text| text.contains("revoked"))).await;
+    let (texts, id) = (texts().await.join("\n"), &it.key.info.id);
+    for expected in [
+        "root has allowed alice to own 2 buckets",
+        &format!("root has created the access key {id} for alice"),
+        "alice has created the bucket first for alice",
+        "alice has changed the rights of ",
+        "alice has removed the bucket first",
+        "root has exported the secret",
+        &format!("root has revoked the access key {id} of alice"),
+    ] {
+        assert!(texts.contains(expected), "{expected}: {texts}");
+    }
+}

@@ -1,0 +1,159 @@
+//! The settings of an S3 gateway.
+
+use super::layer::Layers;
+use super::value::Value;
+use super::{LogFilter, LogFormat, MetricsListen, SettingsError, Sources};
+use dfs_core::id::{NodeId, NodeName, Role};
+use dfs_core::unit::ByteCount;
+use dfs_gateway::{GatewayOptions, TlsFiles};
+use dfs_transport::address::HostAddress;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+const THREADS: RangeInclusive<usize> = 1..=64;
+const MEMORY: RangeInclusive<ByteCount> = ByteCount(32 << 20)..=ByteCount(1 << 40);
+const CONNECTIONS: RangeInclusive<u32> = 4..=1_000_000;
+
+/// The validated settings of one gateway process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatewaySettings {
+    /// The number of the gateway, such as 2 for `gateway-2`.
+    pub node: NodeId,
+    /// The TCP address on which it serves S3.
+    pub listen: SocketAddr,
+    /// The path of the certificate authority's certificate (PEM).
+    pub ca: PathBuf,
+    /// The path of the certificate with which the gateway joins the cluster (PEM).
+    pub certificate: PathBuf,
+    /// The path of the private key of that certificate (PEM).
+    pub key: PathBuf,
+    /// The addresses of metadata nodes, at least one.
+    pub metadata: Vec<HostAddress>,
+    /// The certificate for HTTPS. Without it, the gateway serves HTTP.
+    pub tls: Option<TlsFiles>,
+    /// The number of threads that serve connections. If absent, it depends on the machine.
+    pub threads: Option<usize>,
+    /// The region, the domains and the limits.
+    pub options: GatewayOptions,
+    /// The maximum UDP payload to try, in bytes.
+    pub max_udp_payload: u16,
+    /// Where Prometheus can read the metrics, if anywhere.
+    pub metrics_listen: Option<SocketAddr>,
+    /// Which events are logged, such as `info`.
+    pub log_level: LogFilter,
+    /// The format of log lines on standard error.
+    pub log_format: LogFormat,
+}
+
+impl GatewaySettings {
+    /// Returns the gateway's name, such as `gateway-2`.
+    #[must_use]
+    pub fn name(&self) -> NodeName {
+        NodeName { role: Role::Gateway, id: self.node }
+    }
+
+    /// Reads the settings of a gateway from a file, environment variables and flags, and validates them.
+    ///
+    /// # Errors
+    /// [`SettingsError`] for the first problem that is found.
+    pub fn load(sources: &Sources<'_>) -> Result<GatewaySettings, SettingsError> {
+        let layers = Layers::read(Role::Gateway, sources)?;
+        let settings = GatewaySettings {
+            node: layers.node()?,
+            listen: layers.required("listen", Value::parse)?,
+            ca: layers.required_path("ca")?,
+            certificate: layers.required_path("certificate")?,
+            key: layers.required_path("key")?,
+            metadata: layers.required("metadata", Value::addresses)?,
+            tls: match (layers.optional_path("tls_certificate")?, layers.optional_path("tls_key")?) {
+                (Some(certificate), Some(key)) => Some(TlsFiles { certificate, key }),
+                (Some(_), None) => return Err(SettingsError::Missing { key: "tls_key" }),
+                (None, Some(_)) => return Err(SettingsError::Missing { key: "tls_certificate" }),
+                (None, None) => None,
+            },
+            threads: layers.optional("threads", |value| value.parse().filter(|threads| THREADS.contains(threads)))?,
+            options: options(&layers)?,
+            max_udp_payload: layers.max_udp_payload()?,
+            metrics_listen: match layers.metrics_listen()? {
+                MetricsListen::At(address) => Some(address),
+                // S3 has the TCP port that other nodes use by default.
+                MetricsListen::Loopback | MetricsListen::Off => None,
+            },
+            log_level: layers.log_level()?,
+            log_format: layers.log_format()?,
+        };
+        let allows_http = layers.optional("allow_http", Value::parse)?.unwrap_or(false);
+        if settings.tls.is_none() && !settings.listen.ip().is_loopback() && !allows_http {
+            return Err(SettingsError::HttpNotAllowed { listen: settings.listen });
+        }
+        Ok(settings)
+    }
+
+    /// Checks that a certificate with this role and name belongs to this gateway.
+    ///
+    /// # Errors
+    /// [`SettingsError::OtherIdentity`] if the certificate belongs to another node.
+    pub fn check_identity(&self, role: Role, name: &str) -> Result<(), SettingsError> {
+        super::check_identity(self.name(), &self.certificate, role, name)
+    }
+}
+
+fn options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
+    let domain = |text: &str| Some(text.to_ascii_lowercase()).filter(|name| name.split('.').all(is_label));
+    let region = layers.optional("region", |value| value.parse().filter(|region: &String| is_label(region)))?;
+    let memory = layers.optional("memory_bytes", |value| value.parse().filter(|bytes| MEMORY.contains(bytes)))?;
+    let connections =
+        layers.optional("max_connections", |value| value.parse().filter(|max| CONNECTIONS.contains(max)))?;
+    let usual = GatewayOptions::default();
+    Ok(GatewayOptions {
+        region: region.unwrap_or(usual.region),
+        domains: layers.optional("domains", |value| value.items(domain))?.unwrap_or(usual.domains),
+        memory_bytes: memory.map_or(usual.memory_bytes, |bytes| bytes.0),
+        connections_max: connections.unwrap_or(usual.connections_max),
+    })
+}
+
+/// Returns true for a part of a host name in lower case (RFC 1035, section 2.3.1).
+fn is_label(text: &str) -> bool {
+    (1..=63).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::SettingsFile;
+    use std::path::Path;
+
+    const EXAMPLE: &str = include_str!("../../../docs/examples/gateway.toml");
+
+    fn load(text: &str) -> Result<GatewaySettings, SettingsError> {
+        let file = SettingsFile { path: Path::new("/etc/dfs/gateway.toml"), text };
+        GatewaySettings::load(&Sources { file: Some(file), ..Sources::default() })
+    }
+
+    #[test]
+    fn the_example_is_valid() {
+        let settings = load(EXAMPLE).unwrap();
+        assert_eq!(settings.tls.unwrap().key, Path::new("/etc/dfs/s3.example.com.key"));
+        assert_eq!(settings.options.domains, ["s3.example.com"]);
+    }
+
+    #[test]
+    fn http_is_served_to_other_machines_only_if_that_is_allowed() {
+        let plain = EXAMPLE.replace("\ntls_", "\n# tls_");
+        assert!(matches!(load(&plain), Err(SettingsError::HttpNotAllowed { .. })));
+        assert!(matches!(load(&format!("{plain}allow_http = false")), Err(SettingsError::HttpNotAllowed { .. })));
+        assert!(load(&format!("{plain}allow_http = true")).is_ok());
+        assert!(load(&plain.replace("0.0.0.0", "127.0.0.1")).is_ok());
+        assert_eq!(load(&EXAMPLE.replace("\ntls_key", "\n# ")), Err(SettingsError::Missing { key: "tls_key" }));
+    }
+
+    #[test]
+    fn values_out_of_bounds_are_refused() {
+        for line in ["threads = 0", "memory_bytes = \"1MiB\"", "max_connections = 1", "region = \"A B\""] {
+            assert!(matches!(load(&format!("{EXAMPLE}{line}")), Err(SettingsError::Invalid { .. })), "{line}");
+        }
+        assert!(matches!(load(&format!("{EXAMPLE}data = \"d\"")), Err(SettingsError::OtherRole { .. })));
+    }
+}

@@ -1,0 +1,76 @@
+//! A mount in a bucket with versioning.
+
+use super::Mounted;
+use crate::s3::S3;
+use std::sync::Arc;
+
+/// Creates a bucket with versioning, and mounts it.
+fn mounted(name: &str) -> (S3, Mounted) {
+    let s3 = S3::shared();
+    let bucket = s3.bucket(name).to_string();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    s3.put(&format!("/{bucket}?versioning")).body(enabled).send().succeeds();
+    let mounted = Mounted::start(Arc::clone(&s3.cluster), bucket, &[]);
+    (s3, mounted)
+}
+
+/// Returns the contents of all versions of the keys with this prefix, which must be one key. The latest comes first.
+fn versions(s3: &S3, mounted: &Mounted, key: &str) -> Vec<Vec<u8>> {
+    let bucket = &mounted.prefix;
+    let ids = s3.get(&format!("/{bucket}?versions&prefix={key}")).send().succeeds().values("VersionId");
+    ids.iter().map(|id| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send().succeeds().body).collect()
+}
+
+#[test]
+fn each_file_that_a_program_writes_is_one_version() {
+    needs!();
+    let (s3, mounted) = mounted("mount-versions");
+    mounted.run(
+        r#"echo one > shell; first=$(stat -c %i shell)
+        { /bin/echo two; /bin/echo three; } > shell; [[ $(stat -c %i shell) != "$first" ]]
+        : > shell
+        echo copied > $LOCAL/small; chmod 600 $LOCAL/small; cp -p $LOCAL/small copy; is 600 stat -c %a copy
+        mkdir sub; mv copy sub/moved
+        exec 3> gone; echo never >&3; rm gone; exec 3>&-; [[ ! -e gone ]]"#,
+    );
+    assert_eq!(versions(&s3, &mounted, "shell"), [&b""[..], b"two\nthree\n", b"one\n"]);
+    assert_eq!(versions(&s3, &mounted, "sub/moved"), [b"copied\n"]);
+    assert!(versions(&s3, &mounted, "gone").is_empty());
+}
+
+#[test]
+fn only_close_and_fsync_store_a_version() {
+    needs!("perl");
+    let (s3, mounted) = mounted("mount-drafts");
+    // The write at the start ends the running upload, so the mount has to store the bytes before it.
+    mounted.run(
+        r#"echo old > large; perl -MIO::Handle -e '
+        sub stored { length `$ENV{DFS} cat $ENV{PREFIX}/$_[0]` }
+        open F, "+>", "large" or die; syswrite F, "a" x (6 << 20); sysseek F, 0, 0; syswrite F, "b" or die;
+        stored("large") == 4 && -s "large" == 6 << 20 or die "visible too early"; close F or die $!;
+        open F, ">", "synced" or die; syswrite F, "one"; F->sync or die $!; stored("synced") == 3 or die "not synced";
+        syswrite F, "two"; close F or die $!'"#,
+    );
+    let large = [&b"b"[..], &vec![b'a'; (6 << 20) - 1]].concat();
+    assert!(versions(&s3, &mounted, "large") == [&large[..], b"old\n"]);
+    assert_eq!(versions(&s3, &mounted, "synced"), [&b"onetwo"[..], b"one"]);
+}
+
+#[test]
+fn what_a_version_cannot_do_fails_at_once() {
+    needs!("perl");
+    let (s3, mounted) = mounted("mount-refusals");
+    mounted.run(
+        r#"echo kept > file; denied='Operation not permitted'
+        fails "$denied" eval ': >> file'; fails "$denied" eval ': <> file'
+        fails "$denied" perl -e 'truncate "file", 1 or die $!'
+        fails "$denied" ln file link; fails "$denied" ln -s file link; fails "$denied" mkfifo pipe
+        fails 'Invalid cross-device link' perl -e 'rename "file", "other" or die $!'
+        fails 'Invalid cross-device link' perl -e 'open F, ">", "new"; rename "new", "other" or die $!'
+        fails 'No locks available' perl -e 'open F, ">", "new"; flock F, 2 or die $!'
+        $DFS quota $PREFIX --bytes 1MiB >/dev/null
+        fails 'Disk quota exceeded' perl -e 'open F, ">", "file"; syswrite F, "a" x (2 << 20) or exit; close F or die $!'
+        is kept cat file; is 'file new' eval 'ls | xargs'"#,
+    );
+    assert_eq!(versions(&s3, &mounted, "file"), [b"kept\n"]);
+}

@@ -1,0 +1,110 @@
+//! Sends every row of the table of requests as a gateway: without a signer, and for each kind of signer.
+
+use super::*;
+use dfs_core::wire;
+use serde_json::Value;
+use std::fs;
+
+/// Returns true if the gateway has got what it must for `sender`.
+fn is_right(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
+    let refusal = if let Err(CallError::Refused(refusal)) = answer { Some(refusal) } else { None };
+    let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);
+    let is_hidden = matches!(
+        refusal,
+        Some(
+            Refusal::NotFound
+                | Refusal::DirectoryGone
+                | Refusal::UploadGone
+                | Refusal::Bucket(BucketRefusal::NoSuchBucket)
+        )
+    );
+    match (sender, row.name, row.requirement) {
+        _ if !row.roles.contains(&Role::Gateway) => refusal == Some(&Refusal::NotPermitted),
+        // The tokens are those of the user with the name of the gateway.
+        (_, _, Requirement::Token) => refusal == Some(&Refusal::TokenInvalid),
+        (_, "who_leads" | "show_time", _) => answer.is_ok(),
+        ("revoked" | "outdated", ..) => refusal == Some(&BucketRefusal::NoSuchAccessKey.into()),
+        ("none" | "anonymous", "create_bucket", _) => refusal.is_some(),
+        ("none" | "anonymous", "list_buckets", _) => is_denied || answer.as_deref() == Ok("[]"),
+        ("none", ..) => is_denied || is_hidden,
+        (_, "find_bucket", _) => answer.is_ok(),
+        (_, _, Requirement::User) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
+        ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => is_denied || is_hidden,
+        // The path of a signer's upload begins at a bucket.
+        (_, "create_blob" | "prepare_blob", _) if by == By::Name => {
+            refusal == Some(&BucketRefusal::NoSuchBucket.into())
+        }
+        (_, _, Requirement::Manage) => is_denied,
+        _ => answer.is_ok(),
+    }
+}
+
+/// The gateway and one user with a key have the name of the admin, and neither gets its rights.
+#[tokio::test]
+async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
+    let cluster = Cluster::start(1, 2);
+    let (settings, audit) = (cluster.settings_file("metadata-1"), cluster.path().join("audit.jsonl"));
+    fs::write(&settings, format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
+    cluster.launcher(&["restart", "metadata-1"]).succeeds();
+    let (admin, metadata) = (TestPeer::new(&cluster, Role::Admin, "root"), destination(&cluster, "metadata-1"));
+    let it = Fixture::new(&cluster, &admin, &TestPeer::new(&cluster, Role::Client, "writer")).await;
+    let (gateway, storage) = (TestPeer::new(&cluster, Role::Gateway, "root"), destination(&cluster, "storage-1"));
+    let new_key = async |user: &str| {
+        let id = AccessKeyId::from_random(it.number());
+        let create = CreateAccessKey { id, user: Some(user.to_owned()), imported: None };
+        admin.call(&metadata, &it.once(create)).await.unwrap().info
+    };
+    let (writer, revoked) = (new_key("writer").await, new_key("writer").await);
+    admin.call(&metadata, &it.once(RevokeAccessKey { id: revoked.id.clone() })).await.unwrap();
+    let senders = [
+        ("none", None),
+        ("anonymous", Some(Signer::Anonymous)),
+        ("revoked", Some(revoked.signer())),
+        ("outdated", Some(Signer::Key(writer.id.clone(), writer.salt ^ 1))),
+        ("stranger", Some(new_key("stranger").await.signer())),
+        ("root", Some(new_key("root").await.signer())),
+        ("reader", Some(new_key("reader").await.signer())),
+        ("writer", Some(writer.signer())),
+    ];
+    let mut wrong = Vec::new();
+    for (sender, signer) in senders {
+        for Case { number: (service, method), by, send } in cases(&it, sender, SessionId(1)) {
+            let table = [NAMESPACE, CHUNKS, NODE].into_iter().find(|table| table.service == service).unwrap();
+            let row = table.rows.iter().find(|row| row.method == method).unwrap();
+            let to = if service == Service::Chunks { &storage } else { &metadata };
+            let answer = send(&gateway, to, signer.clone().filter(|_| service == Service::Namespace)).await;
+            let is_right = is_right(sender, row, by, &answer);
+            wrong.extend((!is_right).then(|| format!("{sender}, {} by {by:?}: {answer:?}", row.name)));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    // A signer cannot enclose what only other roles, or only the gateway itself, may send.
+    let fetch = FetchAccessKey { id: writer.id.clone() };
+    let signed = |request| ServeSigned { signer: writer.signer(), request };
+    for row in NAMESPACE.rows.iter().filter(|row| !row.roles.contains(&Role::Gateway)) {
+        let request = signed(ForwardRequest { method: row.method, version: 1, message: wire::encode(&()) });
+        assert_eq!(gateway.call(&metadata, &request).await, Err(Refusal::NotPermitted.into()), "{}", row.name);
+    }
+    let time = ForwardRequest::new(&ShowTime {});
+    for inner in [ForwardRequest::new(&fetch), ForwardRequest::new(&time), ForwardRequest::new(&signed(time.clone()))] {
+        assert_eq!(gateway.call(&metadata, &signed(inner)).await, Err(Refusal::Malformed.into()));
+    }
+    let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();
+    assert_eq!(info, writer);
+    let fetched = gateway.call(&metadata, &FetchAccessKey { id: revoked.id }).await;
+    assert_eq!(fetched, Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into()));
+
+    // The audit log names the user of a key.
+    let audit = fs::read_to_string(audit).unwrap();
+    let lines = audit.lines().map(|line| line.parse::<Value>().unwrap());
+    let of_writer =
+        Vec::from_iter(lines.filter(|line| line["user"] == "writer" && line["access_key"] == writer.id.as_str()));
+    for outcome in ["done", "refused"] {
+        assert!(
+            of_writer.iter().any(|line| line["outcome"] == outcome && line["gateway"] == "gateway/root"),
+            "{audit}"
+        );
+    }
+    assert!(!audit.contains(secret.reveal()));
+}

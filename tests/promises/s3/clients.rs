@@ -1,0 +1,174 @@
+//! Tests promise A150 (`docs/PROMISES.md`) with real S3 clients. A test says so if it is skipped because its client is missing.
+
+use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, this_build};
+use std::fs::{self, OpenOptions};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use tempfile::TempDir;
+
+const MIB: usize = 1 << 20;
+/// The files in the directory `source`, with their sizes. The clients send the largest one in parts.
+const FILES: [(&str, usize); 6] = [
+    ("empty", 0),
+    ("one", 1),
+    ("a b+c%20&=ä.txt", 100),
+    ("deep/er/small", 4096),
+    ("deep/chunk", 4 * MIB + 1),
+    ("large", 11 * MIB),
+];
+
+/// Returns true, and says so, if one of the shell commands in `probes` fails.
+fn is_skipped(probes: &[&str]) -> bool {
+    let works = |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|it| it.status.success());
+    let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
+    // The test harness would hide the output of `eprintln!`.
+    let _ =
+        writeln!(std::io::stderr(), "skipped {}: `{probe}` fails", std::thread::current().name().unwrap_or_default());
+    true
+}
+
+/// A user of a cluster with one gateway. Its home directory has the directory `source`.
+struct User {
+    home: TempDir,
+    cluster: Cluster,
+}
+
+impl User {
+    fn new() -> User {
+        let cluster = Cluster::with_gateways(1, 1, 1);
+        let home = cluster.scratch();
+        fs::create_dir_all(home.path().join("source/deep/er")).unwrap();
+        for (name, size) in FILES {
+            fs::write(home.path().join("source").join(name), bytes(size, size as u64)).unwrap();
+        }
+        fs::create_dir(home.path().join("bin")).unwrap();
+        std::os::unix::fs::symlink(this_build(), home.path().join("bin/dfs-cli")).unwrap();
+        User { home, cluster }
+    }
+
+    /// Runs a script with the variables that `cluster env` prints. It sees no settings or proxies of the real user.
+    #[track_caller]
+    fn run(&self, script: &str) {
+        let home = self.home.path();
+        let mut shell = build("bash");
+        shell.env_clear().env("HOME", home).env("LANG", "C.UTF-8").env("DFS_CLUSTER", self.cluster.path());
+        shell.env("PATH", format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap()));
+        let start = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR; eval "$(dfs-cli cluster env)""#;
+        shell.current_dir(home).args(["-c", &format!("{start}\n{script}")]);
+        CommandResult::from(finish(shell.spawn().unwrap(), 6 * TIMEOUT)).succeeds();
+    }
+
+    /// Runs `use_boto3.py` after `preparation`.
+    #[track_caller]
+    fn run_boto3(&self, preparation: &str) {
+        fs::write(self.home.path().join("use_boto3.py"), include_str!("clients/use_boto3.py")).unwrap();
+        self.run(&format!("{preparation}\npython3 use_boto3.py"));
+        assert!(self.cluster.get("boto/large") == bytes(11 * MIB, 11 * MIB as u64));
+    }
+}
+
+/// Over HTTP, boto3 signs the body and sends its checksum in a header.
+#[test]
+fn boto3_works_over_http() {
+    if !is_skipped(&["python3 -c 'import boto3'"]) {
+        User::new().run_boto3("");
+    }
+}
+
+/// Over HTTPS, boto3 sends the body in chunks, with its checksum in a trailer.
+#[test]
+fn boto3_works_over_https() {
+    if is_skipped(&["python3 -c 'import boto3'", "command -v openssl"]) {
+        return;
+    }
+    let user = User::new();
+    let mut settings = OpenOptions::new().append(true).open(user.cluster.settings_file("gateway-1")).unwrap();
+    let home = user.home.path().display();
+    writeln!(settings, "tls_certificate = \"{home}/tls.pem\"\ntls_key = \"{home}/tls.key\"").unwrap();
+    user.run_boto3(
+        r#"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls.key -out tls.pem \
+            -subj /CN=gateway -addext subjectAltName=IP:127.0.0.1
+        chmod 600 tls.key
+        dfs-cli cluster restart gateway-1
+        export AWS_ENDPOINT_URL=${AWS_ENDPOINT_URL/http/https} AWS_CA_BUNDLE=tls.pem SSL_CERT_FILE=tls.pem"#,
+    );
+}
+
+#[test]
+fn aws_syncs_a_tree_in_both_directions() {
+    if is_skipped(&["command -v aws"]) {
+        return;
+    }
+    User::new().run(
+        r#"aws() { command aws --endpoint-url "$AWS_ENDPOINT_URL" "$@"; }
+        aws s3 mb s3://tree
+        aws s3 sync source s3://tree/copy
+        dfs-cli get -r tree/copy by-cli
+        diff -r source by-cli
+        again=$(aws s3 sync source s3://tree/copy) && [[ -z $again ]] || { echo "sent again: $again" >&2; false; }
+        rm source/deep/chunk && echo longer >source/one
+        aws s3 sync --delete source s3://tree/copy
+        echo 'by another door' >source/new && dfs-cli put source/new tree/copy/
+        aws s3 sync s3://tree/copy back
+        diff -r source back
+        aws s3 rb --force s3://tree
+        [[ -z $(dfs-cli s3 bucket list) ]]"#,
+    );
+}
+
+/// aws sends such a request for an empty file. It gets no `100 Continue`, and would hang in its next request on that connection.
+#[test]
+fn the_connection_ends_after_an_empty_body_that_expects_a_continue() {
+    let s3 = super::S3::shared();
+    s3.cluster.run(&["s3", "bucket", "create", "expects-continue", "--owner", "dev"]).succeeds();
+    let url = s3.cluster.run(&["s3", "presign", "expects-continue/empty", "--put"]).succeeds().stdout;
+    let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();
+    let mut stream = TcpStream::connect(host).unwrap();
+    write!(stream, "PUT /{target} HTTP/1.1\r\nhost: {host}\r\nexpect: 100-continue\r\ncontent-length: 0\r\n\r\n")
+        .unwrap();
+    let head: Vec<String> =
+        BufReader::new(stream).lines().map(Result::unwrap).take_while(|it| !it.is_empty()).collect();
+    assert!(head[0] == "HTTP/1.1 200 OK" && head.iter().any(|line| line == "connection: close"), "{head:?}");
+}
+
+/// The configuration is the one that `s3 key create` prints.
+#[test]
+fn rclone_syncs_and_checks_a_tree() {
+    if is_skipped(&["command -v rclone"]) {
+        return;
+    }
+    User::new().run(
+        r#"dfs-cli s3 key create --user dev >settings && . ./settings
+        sed -n '/\[dfs\]/,/^$/s/^# *//p' settings >rclone.conf
+        rclone() { command rclone --config rclone.conf --retries 1 --s3-upload-cutoff 6M --s3-chunk-size 5M "$@"; }
+        rclone sync source dfs:tree
+        rclone check source dfs:tree
+        rm source/deep/chunk && echo longer >source/one && touch -d 2020-01-01 source/large
+        rclone sync source dfs:tree
+        rclone check --download source dfs:tree
+        dfs-cli get -r tree by-cli
+        diff -r source by-cli
+        echo differ >source/one
+        if rclone check source dfs:tree; then false; fi"#,
+    );
+}
+
+#[test]
+fn restic_backs_up_prunes_and_checks() {
+    if is_skipped(&["command -v restic"]) {
+        return;
+    }
+    User::new().run(
+        r#"export RESTIC_REPOSITORY=s3:$AWS_ENDPOINT_URL/backups RESTIC_PASSWORD=password
+        restic init
+        restic backup source
+        rm source/large
+        restic backup source
+        restic forget --keep-last 1
+        restic prune --max-unused 0
+        restic check --read-data
+        restic restore latest --target back
+        diff -r source back/source"#,
+    );
+}

@@ -1,0 +1,53 @@
+"""Uses a gateway as a program with boto3 does. The directory `source` has the files to store."""
+
+import hashlib
+import os
+import urllib.request
+from pathlib import Path
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+# Without this version, boto3 presigns URLs with Signature Version 2.
+config = Config(signature_version="s3v4")
+s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=config)
+
+
+def error_of(operation, **arguments):
+    try:
+        operation(Bucket="boto", **arguments)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+
+
+def read(key, **arguments):
+    return s3.get_object(Bucket="boto", Key=key, **arguments)["Body"].read()
+
+
+s3.create_bucket(Bucket="boto")
+files = {str(path.relative_to("source")): path.read_bytes() for path in Path("source").rglob("*") if path.is_file()}
+for key, content in files.items():
+    s3.upload_file(f"source/{key}", "boto", key)
+    assert read(key, ChecksumMode="ENABLED") == content, key
+
+pages = s3.get_paginator("list_objects_v2").paginate(Bucket="boto", PaginationConfig={"PageSize": 2})
+listed = [(item["Key"], item["Size"]) for page in pages for item in page["Contents"]]
+assert listed == sorted((key, len(content)) for key, content in files.items()), listed
+assert s3.head_object(Bucket="boto", Key="large")["ETag"].endswith('-2"')
+assert read("large", Range="bytes=8388600-8388619") == files["large"][8388600:8388620]
+
+for algorithm in ["CRC32", "SHA1", "SHA256"]:
+    stored = s3.put_object(Bucket="boto", Key="note", Body=b"text", ChecksumAlgorithm=algorithm, Metadata={"by": "me"})
+    found = s3.head_object(Bucket="boto", Key="note", ChecksumMode="ENABLED")
+    assert found[f"Checksum{algorithm}"] == stored[f"Checksum{algorithm}"], found
+    assert (found["ETag"], found["Metadata"]) == (f'"{hashlib.md5(b"text").hexdigest()}"', {"by": "me"}), found
+
+s3.copy({"Bucket": "boto", "Key": "large"}, "boto", "copy")
+assert read("copy") == files["large"]
+url = s3.generate_presigned_url("get_object", {"Bucket": "boto", "Key": "note"})
+assert urllib.request.urlopen(url).read() == b"text"
+
+s3.delete_objects(Bucket="boto", Delete={"Objects": [{"Key": "note"}, {"Key": "copy"}]})
+assert error_of(s3.get_object, Key="note") == "NoSuchKey"
+assert error_of(s3.delete_bucket) == "BucketNotEmpty"

@@ -1,0 +1,188 @@
+//! Tests the commands around the S3 gateway: `s3`, `bench s3`, and gateways in local clusters.
+
+use crate::cluster::{Cluster, CommandResult, wait_until};
+use serde_json::Value;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+
+/// Sends a request to a presigned URL. Returns the status and the body of the response.
+fn send(method: &str, url: &str, body: &str) -> (u16, String) {
+    let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();
+    let mut stream = TcpStream::connect(host).unwrap();
+    let headers = format!("host: {host}\r\nconnection: close\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{method} /{target} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+}
+
+fn run(cluster: &Cluster, line: &str) -> CommandResult {
+    cluster.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn run_with_input(cluster: &Cluster, line: &str, input: &str) -> CommandResult {
+    let mut child = cluster.command(&line.split(' ').collect::<Vec<_>>()).stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    CommandResult::wait(child)
+}
+
+/// Reads an object with the key of `dev`.
+fn get(cluster: &Cluster, object: &str) -> (u16, String) {
+    send("GET", &cluster.run(&["s3", "presign", object]).succeeds().stdout, "")
+}
+
+/// Returns the status with which the first gateway responds to a GET with this key.
+fn status_with(cluster: &Cluster, object: &str, id: &str, secret: &str) -> u16 {
+    let mut command = cluster.command(&["s3", "presign", object]);
+    command.env("AWS_ENDPOINT_URL", format!("http://{}", cluster.address("gateway-1")));
+    command.env("AWS_ACCESS_KEY_ID", id).env("AWS_SECRET_ACCESS_KEY", secret);
+    send("GET", &CommandResult::run(command).succeeds().stdout, "").0
+}
+
+/// Runs a command that prints lines of JSON, and returns one field of each.
+fn fields(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
+    let output = run(cluster, &format!("{line} --json")).succeeds().stdout;
+    output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()[field].clone()).collect()
+}
+
+/// Tests promises A63 and A151 (`docs/PROMISES.md`).
+#[test]
+fn a_local_cluster_has_a_gateway_and_can_get_more() {
+    let cluster = Cluster::empty();
+    let exports = cluster.launcher(&["up", "-d", "-m", "1", "-s", "1"]).succeeds().stdout;
+    assert!(exports.starts_with(&format!("export AWS_ENDPOINT_URL=http://{}\n", cluster.address("gateway-1"))));
+    assert_eq!(cluster.launcher(&["env"]).succeeds().stdout, exports);
+    assert_eq!(cluster.path().join("s3.toml").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    run(&cluster, "s3 bucket create notes --owner dev").succeeds();
+    let url = cluster.run(&["s3", "presign", "notes/a b+ä", "--put"]).succeeds().stdout;
+    assert_eq!(send("PUT", &url, "text").0, 200);
+    assert_eq!(send("GET", &url, "").0, 403);
+    assert_eq!(cluster.get("notes/a b+ä"), b"text");
+
+    // The key and the first gateway stay as they are.
+    assert_eq!(cluster.launcher(&["up", "-d", "-g", "2"]).succeeds().stdout, exports);
+    cluster.launcher(&["up", "-d", "-g", "1"]).fails(2, "-g 2");
+    let chaos = cluster.json(&["chaos", "kill", "gateway-2", "--for", "1ms"]);
+    assert_eq!(chaos["faults"][0]["node"], "gateway-2");
+    run(&cluster, "chaos wipe gateway-2").fails(2, "can only be killed");
+    run(&cluster, "nodes gateway-1").fails(3, "does not track its gateways");
+    cluster.launcher(&["kill", "gateway-1"]).succeeds();
+    assert_eq!(get(&cluster, "notes/a b+ä"), (200, "text".to_owned()));
+
+    let address = cluster.address("gateway-1");
+    cluster.launcher(&["down"]).succeeds();
+    let taken = TcpListener::bind(address).unwrap();
+    let result = cluster.launcher(&["up", "-d"]);
+    assert!(result.code == 10 && result.stderr.contains("gateway-1 did not start"), "{result:?}");
+    drop(taken);
+    cluster.launcher(&["down", "--purge"]).succeeds();
+    assert!(!cluster.path().exists());
+}
+
+#[test]
+fn a_cluster_without_a_gateway_says_how_to_get_one() {
+    let cluster = Cluster::shared();
+    run(&cluster, "cluster env").fails(3, "cluster up -d -g 1");
+    run(&cluster, "bench s3").fails(3, "has no S3 gateway");
+}
+
+/// Tests promise A153 (`docs/PROMISES.md`).
+#[test]
+fn access_keys_are_created_imported_and_revoked() {
+    let cluster = Cluster::with_gateways(1, 1, 1);
+    run(&cluster, "users add alice --no-home --no-file --buckets 1").succeeds();
+    run(&cluster, "s3 bucket create private --owner alice").succeeds();
+    cluster.put("private/a", b"text");
+    assert_eq!(get(&cluster, "private/a").0, 403);
+
+    run(&cluster, "s3 key create --user nobody").fails(3, "nobody");
+    let key = cluster.json(&["s3", "key", "create", "--user", "alice"]);
+    assert_eq!(key["endpoint"], cluster.s3_env()["endpoint"]);
+    let [id, secret] = ["access_key_id", "secret_access_key"].map(|field| key[field].as_str().unwrap());
+    assert_eq!(status_with(&cluster, "private/a", id, secret), 200);
+    assert!(!run(&cluster, "s3 key list --json").succeeds().stdout.contains(secret));
+
+    let import = |secret: &str| run_with_input(&cluster, "s3 key import OLD-KEY --user alice", secret);
+    import("short\n").fails(2, "8 to 128");
+    import("an/old+secret\n").succeeds();
+    import("another/secret\n").fails(4, "already exists");
+    assert_eq!(status_with(&cluster, "private/a", "OLD-KEY", "an/old+secret"), 200);
+    assert_eq!(fields(&cluster, "s3 key list", "user"), ["alice", "alice", "dev"]);
+
+    run(&cluster, &format!("s3 key revoke {id}")).succeeds();
+    assert_eq!(status_with(&cluster, "private/a", id, secret), 403);
+    run(&cluster, &format!("s3 key revoke {id}")).fails(3, "no such access key");
+    assert_eq!(fields(&cluster, "s3 key list --user alice", "access_key_id"), ["OLD-KEY"]);
+}
+
+#[test]
+fn buckets_are_created_adopted_and_removed_within_a_limit() {
+    let cluster = Cluster::with_gateways(1, 1, 1);
+    let scratch = cluster.scratch();
+    let file = scratch.path().join("alice.toml").display().to_string();
+    run(&cluster, &format!("users add alice --buckets 1 --output {file}")).succeeds();
+    let alice = |line: &str| run(&cluster, &format!("{line} --cluster {file}"));
+    alice("s3 bucket create first").succeeds();
+    alice("s3 bucket create second").fails(12, "dfs-cli users set alice --buckets N");
+    alice("users set alice --buckets 2").fails(11, "admin");
+    run(&cluster, "users set alice --buckets 2").succeeds();
+    assert!(alice("whoami").succeeds().stdout.contains("at most 2"));
+    assert_eq!(cluster.json(&["users", "show", "alice"])["buckets_max"], 2);
+
+    cluster.put("photos/cat", b"purr");
+    assert_eq!(get(&cluster, "photos/cat").0, 404);
+    alice("s3 bucket create photos").fails(4, "s3 bucket adopt");
+    alice("s3 bucket adopt photos").fails(11, "manage");
+    run(&cluster, "s3 bucket adopt photos --owner dev").succeeds();
+    assert_eq!(get(&cluster, "photos/cat"), (200, "purr".to_owned()));
+    alice("s3 bucket create vault --object-lock").succeeds();
+    assert_eq!(fields(&cluster, "s3 bucket list", "object_lock"), [false, false, true]);
+    assert_eq!(fields(&cluster, &format!("s3 bucket list --cluster {file}"), "name"), ["first", "vault"]);
+
+    run(&cluster, "s3 bucket remove photos").fails(6, "--keep-files");
+    run(&cluster, "s3 bucket remove photos --keep-files").succeeds();
+    assert_eq!((get(&cluster, "photos/cat").0, cluster.get("photos/cat")), (404, b"purr".to_vec()));
+    alice("s3 bucket remove first").succeeds();
+    run(&cluster, "s3 bucket remove first").fails(3, "no such bucket");
+}
+
+/// Tests promise A155 (`docs/PROMISES.md`).
+#[test]
+fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
+    let cluster = Cluster::with_gateways(1, 1, 1);
+    let scratch = cluster.scratch();
+    let [secret, backup] = ["secret", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    run(&cluster, "s3 bucket create notes --owner dev").succeeds();
+    cluster.put("notes/a", b"text");
+    run(&cluster, &format!("s3 secret export {secret}")).succeeds();
+    run(&cluster, &format!("s3 secret export {secret}")).fails(4, "already exists");
+    assert_eq!(std::fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
+    run(&cluster, &format!("meta backup {backup}")).succeeds();
+
+    cluster.launcher(&["kill", "metadata-1"]).succeeds();
+    std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
+    let config = cluster.settings_file("metadata-1");
+    let recovered = run(&cluster, &format!("meta recover --config {} --from {backup}", config.display())).succeeds();
+    assert!(recovered.stderr.contains("s3 secret import"), "{}", recovered.stderr);
+    for node in ["metadata-1", "gateway-1"] {
+        cluster.launcher(&["restart", node]).succeeds();
+    }
+    assert_eq!(get(&cluster, "notes/a").0, 403);
+    run_with_input(&cluster, "s3 secret import -", &"0".repeat(64)).fails(6, "not made with this secret");
+    run(&cluster, &format!("s3 secret import {secret}")).succeeds();
+    wait_until("the key works again", || get(&cluster, "notes/a") == (200, "text".to_owned()));
+}
+
+#[test]
+fn the_benchmark_measures_a_gateway_and_leaves_nothing() {
+    let cluster = Cluster::with_gateways(1, 1, 1);
+    let line = "bench s3 --size 6MiB --duration 100ms --keys 30 --parts 20 --transfers 4";
+    let report = cluster.json(&line.split(' ').collect::<Vec<_>>());
+    let work = report["work"].as_array().unwrap();
+    assert!(work.len() == 7 && work.iter().all(|it| it["operations"].as_u64() > Some(0)), "{report}");
+    assert!(work[0]["gateway_cpu_ms"].as_u64() > Some(0) && report["gateway_memory_peak_bytes"].is_u64(), "{report}");
+    assert_eq!(run(&cluster, "s3 bucket list").succeeds().stdout, "");
+    assert_eq!(cluster.names(""), [""; 0]);
+}

@@ -1,0 +1,69 @@
+//! Runs a further gateway with settings of its own, as a child of the test.
+
+use super::S3;
+use crate::cluster::{TIMEOUT, executable, finish, signal, wait_within};
+use crate::metrics::{metrics, value};
+use rustix::process::Signal;
+use std::fs::File;
+use std::net::{TcpListener, TcpStream};
+use std::process::Child;
+use tempfile::TempDir;
+
+/// A gateway process. Dropping it kills the process.
+pub struct GatewayProcess {
+    /// Sends requests to this gateway.
+    pub s3: S3,
+    metrics_address: String,
+    child: Option<Child>,
+    directory: TempDir,
+}
+
+impl GatewayProcess {
+    /// Starts a gateway with the settings of `gateway-1` and these further options.
+    pub fn start(s3: &S3, options: &[&str]) -> GatewayProcess {
+        let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [address, metrics_address] = free.map(|listener| listener.local_addr().unwrap().to_string());
+        let (mut command, directory) = (executable(), s3.cluster.scratch());
+        command.args(["node", "gateway", "--config"]).arg(s3.cluster.settings_file("gateway-1"));
+        command.args(["--listen", &address, "--metrics-listen", &metrics_address]).args(options);
+        let child = command.stderr(File::create(directory.path().join("log")).unwrap()).spawn().ok();
+        let gateway = GatewayProcess { s3: S3 { address, ..s3.clone() }, metrics_address, child, directory };
+        wait_within(TIMEOUT, "the gateway serves", || gateway.log().contains("serving S3"));
+        gateway
+    }
+
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(self.directory.path().join("log")).unwrap()
+    }
+
+    /// Returns the value of a metric, whose name is given without `dfs_s3_`.
+    pub fn metric(&self, name: &str) -> f64 {
+        value(&metrics(&self.metrics_address), &format!("dfs_s3_{name}"))
+    }
+
+    /// Returns the most memory that the process has had, in MiB.
+    pub fn peak_memory_mib(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref().unwrap().id())).unwrap();
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+        kib.trim().parse::<u64>().unwrap() / 1024
+    }
+
+    /// Sends SIGTERM, and waits until the gateway refuses connections.
+    pub fn terminate(&self) {
+        signal(self.child.as_ref().unwrap(), Signal::TERM);
+        wait_within(TIMEOUT, "the gateway stops listening", || TcpStream::connect(&self.s3.address).is_err());
+    }
+
+    /// Waits until the process ends, and returns its exit code.
+    pub fn wait(mut self) -> Option<i32> {
+        finish(self.child.take().unwrap(), TIMEOUT / 2).status.code()
+    }
+}
+
+impl Drop for GatewayProcess {
+    fn drop(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! A156: requests that the S3 library alone would wrongly accept, and signatures in all their forms.
+
+use super::gateway::GatewayProcess;
+use super::signature::{Key, Signer};
+use super::{Request, S3};
+use crate::cluster::{CommandResult, bytes, wait_until};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use std::io::Write;
+use std::process::Stdio;
+
+const DAY: i64 = 24 * 3600;
+
+fn signer(s3: &S3, seconds: i64) -> Signer {
+    Signer::new(s3.key.as_ref().unwrap(), seconds)
+}
+
+/// Returns the bytes of a request after somebody has replaced a text in them.
+fn altered(request: Request, from: &str, to: &str) -> Vec<u8> {
+    let bytes = request.bytes();
+    let start = bytes.windows(from.len()).position(|window| window == from.as_bytes()).expect("the text");
+    [&bytes[..start], to.as_bytes(), &bytes[start + from.len()..]].concat()
+}
+
+#[test]
+fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
+    let s3 = S3::shared();
+    s3.bucket("unsigned");
+    s3.put("/unsigned/secret").body("secret").send().succeeds();
+    let (put, source) = (|| s3.put("/unsigned/target"), "x-amz-copy-source");
+    put().presigned(60).unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
+    put().unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
+
+    // The library leaves a value that is not UTF-8 out of the signature, although the request lists it.
+    let hidden = put().unsigned_header("x-amz-meta-a", b"\xff");
+    s3.connect().finish(&altered(hidden, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,")).fails(400, "InvalidArgument");
+    s3.connect().finish(&altered(put(), "=host;", "=host;host;")).fails(403, "AccessDenied");
+    s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
+    s3.head("/unsigned/target").send().fails(404, "");
+    put().presigned(60).unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send().succeeds();
+}
+
+#[test]
+fn a_request_has_one_signature_of_version_4() {
+    let s3 = S3::shared();
+    let (id, anonymous) = (&s3.key.as_ref().unwrap().id, s3.anonymous());
+    s3.get("/").unsigned_header("authorization", "AWS4-HMAC-SHA256 x").send().fails(400, "InvalidArgument");
+    s3.get("/").presigned(60).unsigned_header("authorization", "x").send().fails(400, "InvalidArgument");
+    anonymous.get("/").unsigned_header("authorization", b"\xff").send().fails(400, "InvalidArgument");
+    let old = anonymous.get("/").header("date", "Tue, 27 Mar 2007 19:36:42 +0000");
+    old.header("authorization", format!("AWS {id}:c2lnbmF0dXJl")).send().fails(400, "InvalidRequest");
+    let old = format!("/?AWSAccessKeyId={id}&Expires=4000000000&Signature=c2lnbmF0dXJl");
+    anonymous.get(&old).send().fails(400, "InvalidRequest");
+    s3.connect().finish(&altered(anonymous.get(&old), "Signature", "%53ignature")).fails(400, "InvalidRequest");
+
+    let mut for_sts = signer(&s3, 0);
+    for_sts.service = "sts";
+    s3.get("/").signed_by(for_sts).send().fails(400, "AuthorizationHeaderMalformed");
+    let wrong = Key { id: id.clone(), secret: "another secret".to_owned() };
+    s3.get("/").signed_by(Signer::new(&wrong, 0)).send().fails(403, "SignatureDoesNotMatch");
+    for seconds in [-1000, 1000] {
+        s3.get("/").signed_by(signer(&s3, seconds)).send().fails(403, "RequestTimeTooSkewed");
+    }
+    s3.get("/").signed_by(signer(&s3, -600)).send().succeeds();
+}
+
+#[test]
+fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
+    let s3 = S3::shared();
+    s3.bucket("presigned");
+    s3.put("/presigned/a b+c?x-amz-meta-color=red").presigned(60).body("text").send().succeeds();
+    let get =
+        |age: i64, seconds: i64| s3.get("/presigned/a b+c").signed_by(signer(&s3, -age)).presigned(seconds as u64);
+    let object = get(6 * DAY, 7 * DAY).send().succeeds();
+    assert_eq!((object.text().as_str(), object.header("x-amz-meta-color")), ("text", Some("red")));
+    get(0, 7 * DAY + 1).send().fails(403, "AccessDenied");
+    get(120, 60).send().fails(403, "AccessDenied");
+    s3.connect().finish(&altered(get(0, 60), "GET", "DELETE")).fails(403, "SignatureDoesNotMatch");
+    s3.connect().finish(&altered(get(120, 60), "Expires=60", "Expires=600")).fails(403, "SignatureDoesNotMatch");
+    s3.put("/presigned/b?x-amz-server-side-encryption=AES256").presigned(60).send().fails(501, "NotImplemented");
+}
+
+#[test]
+fn a_bucket_must_have_the_owner_that_a_request_expects() {
+    let s3 = S3::shared();
+    s3.bucket("owned");
+    let put = |name: &str, owner: &str| s3.put("/owned/copy").header(name, owner);
+    s3.put("/owned/a").header("x-amz-expected-bucket-owner", "dev").send().succeeds();
+    put("x-amz-expected-bucket-owner", "eve").send().fails(403, "AccessDenied");
+    let copy = |owner| put("x-amz-source-expected-bucket-owner", owner).header("x-amz-copy-source", "owned/a").send();
+    copy("eve").fails(403, "AccessDenied");
+    copy("dev").succeeds();
+}
+
+#[test]
+fn an_xml_body_is_bounded_and_matches_its_digests() {
+    let s3 = S3::shared();
+    s3.bucket("documents");
+    s3.put("/documents/a").send().succeeds();
+    let document = "<Delete><Object><Key>a</Key></Object></Delete>";
+    let delete = |s3: &S3| s3.post("/documents?delete").body(document);
+    delete(&s3).header("content-md5", BASE64_STANDARD.encode([0; 16])).send().fails(400, "BadDigest");
+    delete(&s3).header("x-amz-checksum-crc32", "AAAAAA==").send().fails(400, "BadDigest");
+    delete(&s3).header("x-amz-content-sha256", "0".repeat(64)).send().fails(400, "XAmzContentSHA256Mismatch");
+    for s3 in [&s3, &s3.anonymous()] {
+        delete(s3).header("content-length", "2097153").send().fails(400, "MaxMessageLengthExceeded");
+    }
+    s3.put("/undocumented")
+        .header("x-amz-content-sha256", "0".repeat(64))
+        .send()
+        .fails(400, "XAmzContentSHA256Mismatch");
+    s3.head("/documents/a").send().succeeds();
+    delete(&s3).body(format!("{document}{}", " ".repeat(2_097_152 - document.len()))).send().succeeds();
+    s3.head("/documents/a").send().fails(404, "");
+}
+
+fn form(s3: &S3, bucket: &str, fields: &[(&str, &str)], file: &[u8]) -> Request {
+    let part = |(name, value): &(&str, &str)| {
+        format!("--edge\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+    };
+    let fields: String = fields.iter().map(part).collect();
+    let head = "--edge\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\n\r\n";
+    let request =
+        s3.anonymous().post(&format!("/{bucket}")).header("content-type", "multipart/form-data; boundary=edge");
+    request.body([fields.as_bytes(), head.as_bytes(), file, b"\r\n--edge--\r\n"].concat())
+}
+
+/// Returns a form that was signed an hour ago. Its policy allows keys below `in/`, and the one further field.
+fn signed_form(s3: &S3, bucket: &str, key: &str, field: (&str, &str), file: &[u8]) -> Request {
+    form_with_prefix(s3, bucket, key, field, "", file)
+}
+
+/// The same, but the further field must begin with `prefix`.
+fn form_with_prefix(
+    s3: &S3,
+    bucket: &str,
+    key: &str,
+    (name, value): (&str, &str),
+    prefix: &str,
+    file: &[u8],
+) -> Request {
+    let (signer, algorithm) = (signer(s3, -3600), "AWS4-HMAC-SHA256");
+    let policy = serde_json::json!({"expiration": "2200-01-01T00:00:00Z", "conditions": [
+        {"bucket": bucket}, ["starts-with", "$key", "in/"], ["starts-with", format!("${name}"), prefix],
+        {"x-amz-algorithm": algorithm}, {"x-amz-credential": signer.credential()}, {"x-amz-date": signer.date},
+    ]});
+    let (policy, credential) = (BASE64_STANDARD.encode(policy.to_string()), signer.credential());
+    let fields = [
+        ("key", key),
+        (name, value),
+        ("policy", &policy),
+        ("x-amz-algorithm", algorithm),
+        ("x-amz-credential", &credential),
+        ("x-amz-date", &signer.date),
+        ("x-amz-signature", &signer.sign_text(&policy)),
+    ];
+    form(s3, bucket, &fields, file)
+}
+
+#[test]
+fn a_form_stores_its_file_if_its_policy_allows_that() {
+    let s3 = S3::shared();
+    s3.bucket("forms");
+    let (private, file) = (("acl", "private"), [bytes(3_000_000, 1), b"\r\n--edg".repeat(30_000)].concat());
+    signed_form(&s3, "forms", "in/${filename}", private, &file).send().succeeds();
+    assert!(s3.get("/forms/in/cat.jpg").send().succeeds().body == file);
+    let tags = "<Tagging><TagSet><Tag><Key>a b</Key><Value>c=d</Value></Tag></TagSet></Tagging>";
+    signed_form(&s3, "forms", "in/tagged", ("tagging", tags), b"").send().succeeds();
+    assert_eq!(s3.get("/forms/in/tagged?tagging").send().succeeds().value("Value"), "c=d");
+
+    signed_form(&s3, "forms", "out/a", private, b"text").send().fails(403, "AccessDenied");
+    signed_form(&s3, "forms", "in/a", ("acl", "public-read"), b"text")
+        .send()
+        .fails(400, "AccessControlListNotSupported");
+    signed_form(&s3, "forms", "in/a", ("x-amz-checksum-crc32", "AAAAAA=="), b"text").send().fails(400, "BadDigest");
+    form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
+    let cut = signed_form(&s3, "forms", "in/a", private, b"text");
+    s3.connect().finish(&altered(cut, "--edge--", "no edge!")).fails(400, "InvalidRequest");
+    assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
+}
+
+#[test]
+fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
+    let s3 = S3::shared();
+    s3.bucket("hidden-fields");
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    let ignored = "Content-Disposition: form-data; name=\"x-ignore-a\"";
+    let tagging = "Content-Disposition: form-data; name=\"tagging\"";
+    let send = |head: &str| {
+        let request = signed_form(&s3, "hidden-fields", "in/a", ("acl", "private"), b"").bytes();
+        let body = String::from_utf8(request).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned();
+        form(&s3, "hidden-fields", &[], b"").body(format!("--edge\r\n{head}\r\n\r\n{tags}\r\n{body}")).send()
+    };
+    send(tagging).fails(403, "AccessDenied");
+    for head in
+        [format!("{tagging}\r\n{ignored}"), format!("{ignored}\n\n\r\n{tagging}"), format!("{tagging}\n{ignored}")]
+    {
+        send(&head).fails(400, "MalformedPOSTRequest");
+    }
+    send(&format!("X: y name=\"tagging\"\r\n{ignored}")).succeeds();
+    assert!(s3.get("/hidden-fields/in/a?tagging").send().succeeds().values("Key").is_empty());
+
+    let typed = |types| form_with_prefix(&s3, "hidden-fields", "in/b", ("Content-Type", types), "image/", b"").send();
+    typed("image/png,text/html").fails(403, "AccessDenied");
+    typed("image/png, image/gif").succeeds();
+}
+
+#[test]
+fn an_upload_of_a_range_is_not_taken_for_the_whole_object() {
+    let s3 = S3::shared();
+    s3.bucket("ranged-uploads");
+    s3.put("/ranged-uploads/a").header("content-range", "bytes 4-7/8").body("text").send().fails(501, "NotImplemented");
+}
+
+#[test]
+fn an_upload_that_would_wait_long_for_the_trash_of_its_quota_is_told_to_slow_down() {
+    let s3 = S3::shared();
+    s3.cluster.run(&["quota", &s3.bucket("full-trash"), "--bytes", "1MiB"]).succeeds();
+    let mut responses = (0..20).map(|round| s3.put("/full-trash/a").body(bytes(400_000, round)).send());
+    responses.find(|response| response.status != 200).expect("a refusal").fails(503, "SlowDown");
+}
+
+/// Imports a key for `dev`, and returns a sender that uses it.
+fn import(s3: &S3, id: &str, secret: &str) -> S3 {
+    let mut command = s3.cluster.command(&["s3", "key", "import", id, "--user", "dev"]);
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(secret.as_bytes()).unwrap();
+    CommandResult::wait(child).succeeds();
+    S3 { key: Some(Key { id: id.to_owned(), secret: secret.to_owned() }), ..s3.clone() }
+}
+
+#[test]
+fn a_form_with_a_right_signature_of_version_2_is_refused() {
+    let s3 = import(&S3::shared(), "old-forms", "a-fixed-secret");
+    s3.bucket("old-forms");
+    let policy = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"a"}]}"#);
+    // The HMAC-SHA1 of the policy with that secret.
+    let fields = [
+        ("key", "a"),
+        ("AWSAccessKeyId", "old-forms"),
+        ("policy", &policy),
+        ("signature", "a/idf0N5kTRtf4EDmEsJFCyjFVs="),
+    ];
+    form(&s3, "old-forms", &fields, b"text").send().fails(400, "InvalidRequest");
+    s3.head("/old-forms/a").send().fails(404, "");
+}
+
+#[test]
+fn forms_are_bounded_and_those_without_a_key_leave_memory_to_the_others() {
+    let gateway = GatewayProcess::start(&S3::shared(), &[]);
+    let (s3, file) = (&gateway.s3, bytes(100_000, 1));
+    s3.bucket("crowded-forms");
+    let anonymous = || form(s3, "crowded-forms", &[("key", "a")], &file);
+    let stated = |length: usize| anonymous().header("content-length", length.to_string());
+    stated((16 << 20) + 1).send().fails(400, "EntityTooLarge");
+    form(s3, "any", &[("key", &"k".repeat(70_000))], b"").send().fails(400, "MalformedPOSTRequest");
+    let stalled = [(); 4].map(|()| {
+        let mut connection = s3.connect();
+        connection.write(&stated(16 << 20).bytes());
+        connection
+    });
+    let mut responses = (0..100).map(|_| anonymous().send());
+    responses.find(|response| response.status != 403).expect("a busy gateway").fails(503, "SlowDown");
+    signed_form(s3, "crowded-forms", "in/a", ("acl", "private"), &file).send().succeeds();
+    drop(stalled);
+    anonymous().send().fails(403, "AccessDenied");
+}
+
+/// A153
+#[test]
+fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
+    let s3 = S3::shared();
+    s3.bucket("replaced-keys");
+    let revoke = || s3.cluster.run(&["s3", "key", "revoke", "replaced"]).succeeds();
+    let put = |s3: &S3| s3.put("/replaced-keys/a").body("text").send();
+    let first = import(&s3, "replaced", "first-secret");
+    put(&first).succeeds();
+    revoke();
+    let second = import(&s3, "replaced", "second-secret");
+    put(&second).succeeds();
+    put(&first).fails(403, "SignatureDoesNotMatch");
+    revoke();
+    import(&s3, "replaced", "third-secret");
+    second.get("/replaced-keys/a").send().fails(403, "SignatureDoesNotMatch");
+    let third = S3 { key: Some(Key { id: "replaced".to_owned(), secret: "third-secret".to_owned() }), ..s3.clone() };
+    put(&third).succeeds();
+    revoke();
+    put(&third).fails(403, "InvalidAccessKeyId");
+}
+
+#[test]
+fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leader() {
+    let s3 = import(&S3::shared(), "stolen", "a-stolen-secret");
+    s3.get("/").send().succeeds();
+    s3.cluster.run(&["s3", "key", "revoke", "stolen"]).succeeds();
+    wait_until("the gateway refuses the key", || {
+        let upload = s3.put("/any/a").header("content-length", "1000000").header("expect", "100-continue");
+        upload.send_on(&mut s3.connect()).status == 403
+    });
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
+fn unknown_keys_reach_the_leader_at_a_bounded_rate_and_known_ones_seldom() {
+    let gateway = GatewayProcess::start(&S3::shared(), &[]);
+    let s3 = &gateway.s3;
+    for _ in 0..10 {
+        s3.get("/").send().succeeds();
+    }
+    assert!(gateway.metric("key_fetches_total") <= 2.0);
+    let began = std::time::Instant::now();
+    let unknown = |number| Signer::new(&Key { id: format!("unknown-{number}"), secret: String::new() }, 0);
+    let mut flood: Vec<_> = (0..200).map(|number| (s3.connect(), s3.get("/").signed_by(unknown(number)))).collect();
+    let sent = flood.drain(..).map(|(mut connection, request)| {
+        connection.write(&request.bytes());
+        connection
+    });
+    for mut connection in sent.collect::<Vec<_>>() {
+        connection.response().fails(403, "InvalidAccessKeyId");
+    }
+    assert!(began.elapsed().as_millis() >= 1000, "200 keys were fetched in {:?}", began.elapsed());
+}

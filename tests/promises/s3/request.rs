@@ -1,0 +1,146 @@
+//! Builds and signs requests.
+
+use super::signature::{Signer, sha256};
+use super::{Connection, Response, S3};
+use std::collections::BTreeMap;
+
+const PAYLOAD: &str = "x-amz-content-sha256";
+
+/// A request that was not sent yet.
+#[must_use]
+pub struct Request {
+    address: String,
+    signer: Option<Signer>,
+    method: String,
+    path: String,
+    /// Names and values, percent-encoded.
+    query: Vec<(String, String)>,
+    /// All of these are signed.
+    headers: BTreeMap<String, String>,
+    /// Header lines that the signature does not cover.
+    unsigned: Vec<u8>,
+    body: Vec<u8>,
+    /// The lifetime of a presigned URL, in seconds.
+    expires: Option<u64>,
+}
+
+fn encode(text: &str, kept: &[u8]) -> String {
+    let is_kept = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte);
+    text.bytes().map(|byte| if is_kept(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
+}
+
+impl Request {
+    pub(super) fn new(s3: &S3, method: &str, target: &str) -> Request {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let request = Request {
+            address: s3.address.clone(),
+            signer: s3.key.as_ref().map(|key| Signer::new(key, 0)),
+            method: method.to_owned(),
+            path: encode(path, b"/"),
+            query: Vec::new(),
+            headers: [("host".to_owned(), s3.address.clone())].into(),
+            unsigned: Vec::new(),
+            body: Vec::new(),
+            expires: None,
+        };
+        let pairs = query.split_terminator('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.fold(request, |request, (name, value)| request.query(name, value))
+    }
+
+    /// Adds a parameter whose value may contain any character.
+    pub fn query(mut self, name: &str, value: &str) -> Request {
+        self.query.push((encode(name, b""), encode(value, b"")));
+        self
+    }
+
+    /// Sets a signed header. That can also replace `host`, `content-length` and `x-amz-content-sha256`.
+    pub fn header(mut self, name: &str, value: impl AsRef<str>) -> Request {
+        self.headers.insert(name.to_ascii_lowercase(), value.as_ref().to_owned());
+        self
+    }
+
+    /// Adds a header as somebody without the key could.
+    pub fn unsigned_header(mut self, name: &str, value: impl AsRef<[u8]>) -> Request {
+        self.unsigned.extend([name.as_bytes(), b": ", value.as_ref(), b"\r\n"].concat());
+        self
+    }
+
+    pub fn body(self, body: impl AsRef<[u8]>) -> Request {
+        Request { body: body.as_ref().to_vec(), ..self }
+    }
+
+    pub fn signed_by(self, signer: Signer) -> Request {
+        Request { signer: Some(signer), ..self }
+    }
+
+    /// Puts the signature into the URL, which is then valid for `seconds`.
+    pub fn presigned(self, seconds: u64) -> Request {
+        Request { expires: Some(seconds), ..self }
+    }
+
+    fn query_text(&self) -> String {
+        let mut query = self.query.clone();
+        query.sort();
+        query.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
+    }
+
+    fn signed_names(&self) -> String {
+        self.headers.keys().cloned().collect::<Vec<_>>().join(";")
+    }
+
+    fn signature(&self, signer: &Signer, payload: &str) -> String {
+        let trimmed = |value: &str| value.split_whitespace().collect::<Vec<_>>().join(" ");
+        let headers: String = self.headers.iter().map(|(name, value)| format!("{name}:{}\n", trimmed(value))).collect();
+        let lines = [&self.method, &self.path, &self.query_text(), &headers, &self.signed_names(), payload];
+        signer.sign("", &sha256(lines.join("\n")))
+    }
+
+    /// Adds the signature, and returns it too.
+    fn signed(mut self) -> (Request, String) {
+        let Some(signer) = self.signer.take() else { return (self, String::new()) };
+        if let Some(seconds) = self.expires {
+            let names = self.signed_names();
+            let request = self
+                .query("X-Amz-Algorithm", "AWS4-HMAC-SHA256")
+                .query("X-Amz-Credential", &signer.credential())
+                .query("X-Amz-Date", &signer.date)
+                .query("X-Amz-Expires", &seconds.to_string())
+                .query("X-Amz-SignedHeaders", &names);
+            let signature = request.signature(&signer, "UNSIGNED-PAYLOAD");
+            return (request.query("X-Amz-Signature", &signature), signature);
+        }
+        let payload = self.headers.get(PAYLOAD).cloned().unwrap_or_else(|| sha256(&self.body));
+        let request = self.header(PAYLOAD, &payload).header("x-amz-date", &signer.date);
+        let (names, signature) = (request.signed_names(), request.signature(&signer, &payload));
+        let fields = format!("Credential={}, SignedHeaders={names}, Signature={signature}", signer.credential());
+        (request.header("authorization", format!("AWS4-HMAC-SHA256 {fields}")), signature)
+    }
+
+    /// Returns the signature, with which those of chunks begin, and the head. `Content-Length` is still to be added.
+    pub fn open_head(self) -> (String, Vec<u8>) {
+        let (request, signature) = self.signed();
+        let query = Some(request.query_text()).filter(|query| !query.is_empty()).map(|query| format!("?{query}"));
+        let line = format!("{} {}{} HTTP/1.1\r\n", request.method, request.path, query.unwrap_or_default());
+        let headers: String = request.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        (signature, [line.as_bytes(), headers.as_bytes(), &request.unsigned].concat())
+    }
+
+    /// Returns the whole request as it is sent.
+    pub fn bytes(self) -> Vec<u8> {
+        let (body, has_length) = (self.body.clone(), self.headers.contains_key("content-length"));
+        let length = if has_length { String::new() } else { format!("content-length: {}\r\n", body.len()) };
+        [&self.open_head().1, length.as_bytes(), b"\r\n", &body].concat()
+    }
+
+    /// Sends the request on a new connection, and waits for the response.
+    pub fn send(self) -> Response {
+        let mut connection = Connection::open(&self.address);
+        self.send_on(&mut connection)
+    }
+
+    pub fn send_on(self, connection: &mut Connection) -> Response {
+        let is_head = self.method == "HEAD";
+        connection.write(&self.bytes());
+        if is_head { connection.response_head() } else { connection.response() }
+    }
+}

@@ -1,0 +1,256 @@
+//! The gateway as a server: HTTPS, hosts, limits, slow clients, health, its log, and stopping.
+
+use super::gateway::GatewayProcess;
+use super::{Connection, S3};
+use crate::cluster::{CommandResult, bytes, executable, wait_until};
+use dfs_core::id::Role;
+use dfs_transport::authority::Authority;
+use dfs_transport::world::World;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Larger than the buffers of a connection on loopback.
+const LARGE: usize = 32 << 20;
+
+/// Lets a test see which certificate a server has.
+#[derive(Debug)]
+struct AcceptAny(WebPkiSupportedAlgorithms);
+
+type Verdict = Result<HandshakeSignatureValid, Error>;
+
+impl ServerCertVerifier for AcceptAny {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, text: &[u8], of: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Verdict {
+        rustls::crypto::verify_tls12_signature(text, of, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(&self, text: &[u8], of: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Verdict {
+        rustls::crypto::verify_tls13_signature(text, of, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only TLS library of this project")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Opens an HTTPS connection, and returns it with the certificate of the server.
+fn connect_securely(s3: &S3) -> (Connection, CertificateDer<'static>) {
+    let verifier = AcceptAny(provider().signature_verification_algorithms);
+    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config = config.unwrap().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut session =
+        ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap()).unwrap();
+    let mut shown = None;
+    let connection = Connection::wrapped(&s3.address, |mut socket| {
+        session.complete_io(&mut socket).expect("a handshake");
+        shown = session.peer_certificates().map(|chain| chain[0].clone());
+        Box::new(StreamOwned::new(session, socket))
+    });
+    (connection, shown.expect("a certificate"))
+}
+
+#[tokio::test]
+async fn https_uses_a_new_certificate_without_a_restart() {
+    let (s3, world) = (S3::shared(), World::production("test"));
+    let (authority, scratch) = (Authority::create(&world).unwrap(), s3.cluster.scratch());
+    let issue = |name| authority.issue(Role::Storage, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
+    let (old, new) = (issue("1"), issue("2"));
+    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&certificate, &old.certificate_pem).and(std::fs::write(&key, &old.key_pem)).unwrap();
+    let gateway = GatewayProcess::start(&s3, &["--tls-certificate", &certificate, "--tls-key", &key]);
+    let s3 = &gateway.s3;
+    let shows = |pem: &str| connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    let (mut connection, content) = (connect_securely(s3).0, bytes(1_500_000, 1));
+    s3.put("/secure").send_on(&mut connection).succeeds();
+    s3.put("/secure/a").body(&content).send_on(&mut connection).succeeds();
+
+    std::fs::write(&certificate, &new.certificate_pem).unwrap();
+    wait_until("the gateway notices the wrong key", || gateway.log().contains("keeping the old TLS certificate"));
+    assert!(shows(&old.certificate_pem));
+    std::fs::write(&key, &new.key_pem).unwrap();
+    wait_until("the gateway shows the new certificate", || shows(&new.certificate_pem));
+    assert!(s3.get("/secure/a").send_on(&mut connection).succeeds().body == content);
+
+    let mut plain = s3.connect();
+    plain.write(&s3.get("/secure/a").bytes());
+    assert!(!plain.rest().starts_with(b"HTTP"));
+}
+
+#[test]
+fn a_gateway_does_not_start_on_a_used_address_or_with_http_for_other_machines() {
+    let s3 = S3::shared();
+    let start = |address: &str| {
+        let mut command = executable();
+        command.args(["node", "gateway", "--listen", address, "--config"]).arg(s3.cluster.settings_file("gateway-1"));
+        CommandResult::run(command)
+    };
+    start(&s3.address).fails(1, "cannot listen on");
+    start("0.0.0.0:0").fails(2, "allow_http");
+}
+
+#[test]
+fn a_host_below_a_domain_names_the_bucket() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--domains", "s3.example.com"]);
+    let s3 = &gateway.s3;
+    s3.put("/").header("host", "hosted.s3.example.com:9000").send().succeeds();
+    s3.put("/_health").header("host", "hosted.s3.example.com").body("an object").send().succeeds();
+    assert_eq!(s3.get("/_health").header("host", "hosted.s3.example.com").send().text(), "an object");
+    for host in ["s3.example.com", "gateway.elsewhere.org:9000", &s3.address] {
+        assert_eq!(s3.get("/hosted/_health").header("host", host).send().text(), "an object");
+    }
+}
+
+#[test]
+fn each_request_is_logged_with_its_id_and_without_its_signature() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--log-level", "debug"]);
+    let s3 = &gateway.s3;
+    let (signature, head) = s3.get("/logged/a").presigned(60).open_head();
+    let response = s3.connect().finish(&[&head[..], b"\r\n"].concat()).fails(404, "NoSuchBucket");
+    let id = response.header("x-amz-request-id").unwrap();
+    assert_eq!(response.value("RequestId"), id);
+    wait_until("the request is logged", || gateway.log().contains(id));
+    let log = gateway.log();
+    let line = log.lines().find(|line| line.contains(id)).unwrap();
+    assert!(["dev", "/logged/a", "GetObject", "404", "NoSuchBucket"].iter().all(|fact| line.contains(fact)), "{line}");
+    assert!(!log.contains(&signature) && !log.contains(&s3.key.as_ref().unwrap().secret), "{log}");
+    assert_eq!(gateway.metric(r#"requests_total{operation="GetObject",status="404"}"#), 1.0);
+}
+
+#[test]
+fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluster() {
+    let s3 = S3::start(1, 1, 1);
+    let gateway = GatewayProcess::start(&s3, &["--memory-bytes", "32MiB"]);
+    let (s3, content) = (&gateway.s3, bytes(LARGE, 1));
+    s3.bucket("broken");
+    s3.cluster.put("broken/a", &content);
+    let mut download = s3.connect();
+    download.write(&s3.get("/broken/a").bytes());
+    assert_eq!(download.response_head().succeeds().header("content-length"), Some(LARGE.to_string().as_str()));
+    s3.cluster.launcher(&["kill", "storage-1"]).succeeds();
+    let received = download.rest();
+    assert!(received.len() < LARGE && content.starts_with(&received));
+
+    let status = |path| s3.anonymous().get(path).send().status;
+    assert_eq!(status("/_health"), 200);
+    s3.cluster.launcher(&["kill", "metadata-1"]).succeeds();
+    wait_until("the gateway reports the missing leader", || status("/_health") == 503);
+    assert_eq!(status("/_health/live"), 200);
+}
+
+/// Begins an upload, and waits until the gateway asks for the body.
+fn begin_upload(s3: &S3, target: &str, size: usize) -> Connection {
+    let request = s3.put(target).header("content-length", size.to_string()).header("expect", "100-continue");
+    let mut connection = s3.connect();
+    assert_eq!(request.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send_on(&mut connection).status, 100);
+    connection
+}
+
+#[test]
+fn a_stopping_gateway_finishes_running_requests_and_closes_idle_connections() {
+    let shared = S3::shared();
+    let gateway = GatewayProcess::start(&shared, &[]);
+    let (s3, content) = (&gateway.s3, bytes(5_000_000, 2));
+    let (silent, mut used) = (s3.connect(), s3.connect());
+    s3.put("/stopping").send_on(&mut used).succeeds();
+    let upload = begin_upload(s3, "/stopping/a", content.len());
+    gateway.terminate();
+    assert!(silent.rest().is_empty() && used.rest().is_empty());
+    upload.finish(&content).succeeds();
+    assert_eq!(gateway.wait(), Some(0));
+    assert!(shared.get("/stopping/a").send().body == content);
+}
+
+#[test]
+fn a_user_that_has_used_up_its_memory_is_slowed_down_and_others_are_not() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--memory-bytes", "32MiB"]);
+    let (greedy, other) = (&gateway.s3, gateway.s3.new_user("modest"));
+    let content = bytes(100_000, 3);
+    greedy.bucket("greedy");
+    other.bucket("modest");
+    let uploads = [(); 4].map(|()| begin_upload(greedy, "/greedy/a", LARGE));
+    assert_eq!(gateway.metric("reserved_memory_bytes"), f64::from(16 << 20));
+    other.put("/modest/a").body(&content).send().succeeds();
+    greedy.put("/greedy/tiny").body("needs no memory").send().succeeds();
+    greedy.put("/greedy/b").body(&content).send().fails(503, "SlowDown");
+    drop(uploads);
+    greedy.put("/greedy/b").body(&content).send().succeeds();
+}
+
+#[test]
+fn neither_idle_connections_nor_one_user_keep_others_out() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--max-connections", "6"]);
+    let (greedy, other) = (&gateway.s3, gateway.s3.new_user("patient"));
+    greedy.bucket("crowded");
+    let uploads = [(); 3].map(|()| begin_upload(greedy, "/crowded/a", 4));
+    greedy.get("/").send().fails(503, "SlowDown");
+    let idle = [(); 6].map(|()| greedy.connect());
+    other.get("/").send().succeeds();
+    assert!(gateway.metric("connections") <= 6.0);
+    // The uploads would have stalled by now if the idle connections had stayed until their timeout.
+    uploads.into_iter().for_each(|upload| drop(upload.finish(b"text").succeeds()));
+    drop(idle);
+}
+
+#[test]
+fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
+    let gateway = GatewayProcess::start(&S3::shared(), &["--max-connections", "4"]);
+    let (s3, anonymous) = (&gateway.s3, gateway.s3.anonymous());
+    let mut busy = [(); 4].map(|()| s3.connect());
+    wait_until("a full gateway ends a connection with its response", || {
+        anonymous.get("/_health/live").send_on(&mut busy[0]).header("connection") == Some("close")
+    });
+    drop(busy);
+    let forms = [(); 4].map(|()| {
+        let form = anonymous.post("/any").header("content-type", "multipart/form-data; boundary=edge");
+        let mut connection = s3.connect();
+        let form = form.header("content-length", "1000").header("expect", "100-continue");
+        assert_eq!(form.send_on(&mut connection).status, 100);
+        connection
+    });
+    s3.get("/").send().succeeds();
+    // A form that had stayed until it stalled would have got a response.
+    assert!(forms.into_iter().any(|form| form.rest().is_empty()));
+}
+
+#[test]
+fn oversized_and_stalled_requests_end() {
+    let gateway = GatewayProcess::start(&S3::shared(), &[]);
+    let s3 = &gateway.s3;
+    s3.bucket("stalled");
+    s3.cluster.put("stalled/large", &vec![1; LARGE]);
+    s3.get("/").unsigned_header("cookie", "c".repeat(200_000)).send().fails(431, "");
+    s3.connect().finish(b"no HTTP at all\r\n\r\n").fails(400, "");
+
+    let (mut reader, mut head) = (s3.connect(), s3.connect());
+    reader.write(&s3.get("/stalled/large").bytes());
+    reader.response_head().succeeds();
+    head.write(b"GET / HTTP/1.1\r\nhost: ");
+    let mut writer = begin_upload(s3, "/stalled/a", 5_000_000);
+    writer.write(&vec![1; 4_500_000]);
+    writer.response().fails(400, "RequestTimeout");
+    drop((writer, head.rest()));
+    wait_until("all connections have ended", || gateway.metric("connections") == 0.0);
+    assert!(reader.rest().len() < LARGE);
+    assert_eq!(gateway.metric("reserved_memory_bytes"), 0.0);
+    s3.head("/stalled/a").send().fails(404, "");
+}

@@ -25,7 +25,7 @@ use dfs_client::report::{
     DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport, GrantReport,
     GroupMembersReport, LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport,
     QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
-    UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
+    UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
 };
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
@@ -137,6 +137,7 @@ fn sections() -> Vec<Section> {
             "One object with the labels of the text output, each with its lines. For numbers, use `stat`, `nodes` and `fsck`.",
         ),
         Section::new("chaos").prints::<ChaosReport>("One object."),
+        Section::new("upgrade status").prints::<UpgradeReport>("One object."),
         Section::new("settings show").prints::<SettingsReport>("One object."),
         Section::new("bench").prints::<BenchReport>("One object."),
         Section::new("bench --compare").prints::<ComparisonReport>("One object."),

@@ -37,6 +37,13 @@ pub fn main() -> ExitCode {
     std::panic::catch_unwind(run).unwrap_or(Exit::Failure).into()
 }
 
+/// Like [`main`], as the imagined next release that tests upgrade to. See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
+#[must_use]
+pub fn main_of_next_release() -> ExitCode {
+    command::build::LEVELS.get_or_init(|| dfs_core::format::LevelRange::WITH_TRIAL);
+    main()
+}
+
 fn run() -> Exit {
     view::terminal::adapt_output();
     match run_command() {

@@ -11,7 +11,7 @@ pub mod s3;
 use crate::command::failure::Failure;
 use crate::lab::{bench, chaos, cluster, demo, sim};
 use access::{grant, groups, users, whoami};
-use admin::{dashboard, df, events, fsck, locks, meta, nodes, rebalance, settings, status, top, why};
+use admin::{dashboard, df, events, fsck, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
 use clap::Subcommand;
 use file::{
     abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
@@ -112,6 +112,8 @@ pub enum Verb {
     Maintenance(nodes::mode::MaintenanceArgs),
     /// Add, remove, back up and recover metadata nodes
     Meta(meta::MetaArgs),
+    /// Show the builds of the nodes, or finalize an upgrade
+    Upgrade(upgrade::UpgradeArgs),
     /// Show or change cluster-wide settings
     Settings(settings::SettingsArgs),
     /// Measure the performance of a cluster
@@ -177,6 +179,7 @@ impl Verb {
             Verb::Fsck(arguments) => arguments.run(),
             Verb::Drain(arguments) => arguments.run(),
             Verb::Rebalance(arguments) => arguments.run(),
+            Verb::Upgrade(arguments) => arguments.run(),
             Verb::Maintenance(arguments) => arguments.run(),
             Verb::Meta(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),

@@ -2,8 +2,10 @@
 
 mod retirement;
 mod revocation;
+mod upgrade;
 
 pub use retirement::DrainProgress;
+pub use upgrade::UpgradeStatus;
 
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};

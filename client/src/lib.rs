@@ -66,7 +66,7 @@ mod writer;
 
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
-pub use admin::{Admin, ClusterNodes, DrainProgress, MemberDescriptions};
+pub use admin::{Admin, ClusterNodes, DrainProgress, MemberDescriptions, UpgradeStatus};
 pub use bucket::Buckets;
 pub use client::Client;
 pub use copying::CopiedFiles;

@@ -21,6 +21,7 @@ mod settings;
 mod status;
 mod timestamp;
 mod transfer;
+mod upgrade;
 mod usage;
 mod verify;
 
@@ -37,5 +38,6 @@ pub use settings::*;
 pub use status::*;
 pub use timestamp::rfc3339;
 pub use transfer::*;
+pub use upgrade::*;
 pub use usage::*;
 pub use verify::*;

@@ -1,8 +1,9 @@
-//! The version and the git commit of a program, which nodes report.
+//! The version, the git commit and the format levels of a program, which nodes report.
 //!
 //! Only the executable knows its commit, and passes it in. So a new commit does not rebuild the libraries, and does not
 //! change a simulated run.
 
+use crate::format::LevelRange;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -14,6 +15,8 @@ pub struct Build {
     pub version: Version,
     /// The commit of the sources; absent if they were not in a git work tree.
     pub commit: Option<GitCommit>,
+    /// The format levels that the program supports.
+    pub levels: LevelRange,
 }
 
 /// A version number: major, minor and patch.
@@ -37,7 +40,8 @@ impl GitCommit {
 impl Default for Build {
     fn default() -> Build {
         let parts = [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
-        Build { version: Version(parts.map(|part| part.parse().unwrap_or(u16::MAX))), commit: None }
+        let version = Version(parts.map(|part| part.parse().unwrap_or(u16::MAX)));
+        Build { version, commit: None, levels: LevelRange::default() }
     }
 }
 
@@ -67,7 +71,8 @@ mod tests {
 
     #[test]
     fn a_build_is_shown_with_its_commit_if_it_has_one() {
-        let shown = |id| Build { version: Version([1, 20, 3]), commit: GitCommit::parse(id) }.to_string();
+        let shown =
+            |id| Build { version: Version([1, 20, 3]), commit: GitCommit::parse(id), ..Build::default() }.to_string();
         assert_eq!(shown("00d6aba2c3ffff"), "1.20.3+00d6aba2c3");
         for no_commit in ["", "8d6aba2c3", "+d6aba2c31", "8d6aba2c3é"] {
             assert_eq!(shown(no_commit), "1.20.3");

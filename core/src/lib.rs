@@ -13,6 +13,7 @@ pub mod capacity;
 pub mod checksum;
 pub mod disk_errors;
 pub mod encoding;
+pub mod format;
 pub mod health;
 pub mod id;
 pub mod leader;

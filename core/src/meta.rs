@@ -60,6 +60,7 @@ pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
 pub use cluster::storage_nodes::StorageNodes;
+pub use cluster::upgrade::{check_build, format_level};
 pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};

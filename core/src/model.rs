@@ -23,6 +23,7 @@ pub(crate) mod replication;
 pub(crate) mod request_key;
 pub(crate) mod revocation;
 pub(crate) mod session;
+pub(crate) mod upgrade;
 pub(crate) mod upload;
 
 pub use access::*;
@@ -42,4 +43,5 @@ pub use replication::*;
 pub use request_key::*;
 pub use revocation::*;
 pub use session::*;
+pub use upgrade::*;
 pub use upload::*;

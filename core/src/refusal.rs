@@ -3,9 +3,12 @@
 //! A refusal shows the caller what to do: ask the leader that it names, retry later, request other storage nodes, or
 //! report the error to the user. The texts of internal errors are never sent to other nodes.
 //!
-//! Once released, variants can only be added at the end, because their order is the wire format.
+//! Once released, variants can only be added at the end, because their order is the wire format. A refusal travels with
+//! its class and its text, so that an older build can use one that it does not know.
 
-use crate::id::{Epoch, NodeId};
+use crate::encoding;
+use crate::format::{FormatLevel, UnsupportedLevel};
+use crate::id::{Epoch, NodeId, NodeName};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
 use crate::model::{BucketRefusal, QuotaExcess, Right};
 use crate::name::NameBytes;
@@ -365,9 +368,55 @@ pub enum Refusal {
     /// A rule of buckets, objects or access keys forbids the request.
     #[error(transparent)]
     Bucket(#[from] BucketRefusal),
+    /// The build of a node cannot run at the format level that the cluster has, or should get.
+    #[error("the build of {node} supports format {}, but not {}; {}", unsupported.supported, unsupported.level, unsupported.fix())]
+    LevelUnsupported {
+        /// The node.
+        node: NodeName,
+        /// The level, and those of the build.
+        unsupported: UnsupportedLevel,
+    },
+    /// The request belongs to a release whose upgrade is not finalized.
+    #[error("this needs format level {needed}, and the cluster has level {level}; see `dfs-cli upgrade status`")]
+    LevelTooLow {
+        /// The level of the request.
+        needed: FormatLevel,
+        /// The level of the cluster.
+        level: FormatLevel,
+    },
+    /// A newer build has sent a refusal that this one does not know.
+    #[error("{text}")]
+    Unknown {
+        /// See [`Refusal::is_retryable`].
+        is_retryable: bool,
+        /// The text of the sender.
+        text: Box<str>,
+    },
 }
 
+/// Maximum length of the text of an unknown refusal, in characters.
+const TEXT_CHARS_MAX: usize = 300;
+
 impl Refusal {
+    /// Returns what is sent to a peer: the class, the text, and then the refusal itself.
+    #[must_use]
+    pub fn for_peer(&self) -> impl Serialize {
+        (self.is_retryable(), self.to_string().chars().take(TEXT_CHARS_MAX).collect::<String>(), self)
+    }
+
+    /// Decodes what [`Refusal::for_peer`] returns. Returns `None` if it lacks the class or the text.
+    #[must_use]
+    pub fn from_peer(bytes: &[u8]) -> Option<Refusal> {
+        let ((is_retryable, text), refusal) = postcard::take_from_bytes::<(bool, &str)>(bytes).ok()?;
+        Some(match encoding::decode(refusal) {
+            Ok(Refusal::Unknown { .. }) | Err(_) => {
+                let text = text.chars().filter(|character| !character.is_control()).take(TEXT_CHARS_MAX).collect();
+                Refusal::Unknown { is_retryable, text }
+            }
+            Ok(known) => known,
+        })
+    }
+
     /// Returns true if the same request may succeed later, at this node or at another node of the same role.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
@@ -388,6 +437,10 @@ impl Refusal {
                 | Refusal::StoreFailed
                 | Refusal::Internal
                 | Refusal::TrashFull
+                | Refusal::Unknown { is_retryable: true, .. }
         )
     }
 }
+
+#[cfg(test)]
+mod tests;

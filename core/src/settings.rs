@@ -53,6 +53,8 @@ pub struct ClusterSettings {
     pub write_domains_max: u64,
     /// Silence after which the session of a mount ends with its locks, in milliseconds.
     pub session_lease_ms: u64,
+    /// The setting of [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL), which only tests have.
+    pub trial_note_max: u64,
 }
 
 /// Error: a cluster setting is out of bounds, or two settings contradict each other.
@@ -113,6 +115,7 @@ impl Default for ClusterSettings {
             drain_after_errors: 100,
             write_domains_max: REPLICATION_MAX.into(),
             session_lease_ms: 25_000,
+            trial_note_max: 1_000,
         }
     }
 }
@@ -124,7 +127,7 @@ impl ClusterSettings {
     /// Returns the first setting that is out of bounds. If all are within bounds, returns the first that contradicts
     /// another.
     pub fn check(&self) -> Result<(), InvalidSettings> {
-        for setting in CLUSTER_SETTINGS {
+        for setting in table::ALL_SETTINGS {
             let value = self.get(setting.key);
             if !(setting.min..=setting.max).contains(&value) {
                 return Err(InvalidSettings::OutOfBounds { key: setting.key, value });

@@ -18,7 +18,7 @@ pub use crate::model::NodeAddress;
 pub use request::{Request, RequestRow, RequestTable, Requirement};
 
 /// The protocol versions that this build supports, from the oldest to the newest.
-pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 15..=15;
+pub const PROTOCOL_VERSIONS: std::ops::RangeInclusive<u16> = 16..=16;
 
 /// A group of related requests. Each request on the network contains the number of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -48,7 +48,7 @@ const CALLS: &[Call] = calls! {
     Once<ImportKeySecret>, Once<SetBucketLimit>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
     FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,
     Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
-    ListMultiparts, ListParts,
+    ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
 };
 
 /// The messages that are on a stream between a request and its reply, or in place of the reply.

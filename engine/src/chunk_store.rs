@@ -153,9 +153,9 @@ pub enum StoreError {
     /// The disk returns errors for a segment file, and not only because of a few defective sectors.
     #[error("the disk returns errors for the file {} at byte {}; check the disk", segment::path(.0.segment), .0.offset)]
     SegmentUnreadable(Position),
-    /// An earlier version of this program has written the data directory, in a format that this version cannot read.
-    #[error("an earlier version of this program has written the data directory, and this version cannot read it")]
-    OldFormat,
+    /// Another version of this program has written the data directory, in a format that this version cannot read.
+    #[error("another version of this program has written the data directory, and this version cannot read it")]
+    OtherFormat,
     /// The data directory cannot be read or written.
     #[error("the data directory cannot be opened ({0})")]
     OpenFailed(io::ErrorKind),
@@ -195,7 +195,7 @@ impl From<StoreError> for Refusal {
             | StoreError::IdentityLost
             | StoreError::IdentityUnreadable
             | StoreError::SegmentUnreadable(_)
-            | StoreError::OldFormat
+            | StoreError::OtherFormat
             | StoreError::OpenFailed(_)
             | StoreError::IndexDamaged
             | StoreError::IndexFailed => Refusal::StoreFailed,
@@ -267,7 +267,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::IdentityLost`], [`StoreError::IdentityUnreadable`],
-    /// [`StoreError::SegmentUnreadable`], [`StoreError::OldFormat`], [`StoreError::OpenFailed`],
+    /// [`StoreError::SegmentUnreadable`], [`StoreError::OtherFormat`], [`StoreError::OpenFailed`],
     /// [`StoreError::IndexDamaged`], [`StoreError::IndexFailed`].
     pub async fn open(open: OpenStore<'_>) -> Result<ChunkStore, StoreError> {
         let OpenStore { scope, disk, index, entropy, reports, settings } = open;

@@ -6,6 +6,7 @@
 pub mod audit;
 mod batcher;
 pub mod chunk_store;
+pub mod directory_level;
 pub mod disk;
 pub mod histogram;
 pub mod key_value;

@@ -53,6 +53,7 @@ pub use wire::RAFT;
 
 use crate::disk::Disk;
 use crate::key_value::KeyValueStores;
+use dfs_core::format::{LevelRange, UnsupportedLevel};
 use dfs_core::id::NodeId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::peers::Peers;
@@ -107,6 +108,8 @@ pub struct OpenRaft<'w> {
     pub stores: Arc<dyn KeyValueStores>,
     /// Minimum number of log entries between two snapshots. A large state waits for a log of the same size in bytes.
     pub snapshot_entries: u64,
+    /// The format levels of this build.
+    pub levels: LevelRange,
 }
 
 /// The entry point of the Raft engine. See [`RaftEngine::open`].
@@ -151,6 +154,9 @@ pub enum RaftFailure {
         /// The index of the log entry.
         index: u64,
     },
+    /// This build does not support the format level of the cluster.
+    #[error("cannot serve this cluster: {0}")]
+    Level(UnsupportedLevel),
     /// The disk or a key-value store failed.
     #[error("the Raft log or the metadata state failed on its disk")]
     Storage,
@@ -169,14 +175,14 @@ impl RaftEngine {
     /// # Errors
     /// [`RaftOpenError`] says what the operator has to do.
     pub async fn open(open: OpenRaft<'_>) -> Result<RaftHandle, RaftOpenError> {
-        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries } = open;
+        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } = open;
         let scope = world.scope.clone();
         let marked = disk.clone();
         let is_interrupted = scope.blocking(move || recovery::is_interrupted(&*marked)).await;
         if is_interrupted.map_err(io::Error::from).flatten().map_err(RaftOpenError::Storage)? {
             return Err(RaftOpenError::RecoveryInterrupted);
         }
-        let machine = StateMachine::open(&scope, disk.clone(), stores).await.map_err(RaftOpenError::Storage)?;
+        let machine = StateMachine::open(&scope, disk.clone(), stores, levels).await.map_err(RaftOpenError::Storage)?;
         let (applied, membership) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
         let number = world.entropy.number();
         let usable = match LogStore::open(&scope, node, disk.clone(), number, applied).await {

@@ -26,6 +26,8 @@ pub struct Environment {
     pub disk: Arc<dyn Disk>,
     /// Opens the node's key-value stores.
     pub stores: Arc<dyn KeyValueStores>,
+    /// The program. A simulated node reports no commit.
+    pub build: Build,
     /// What only a node on a real machine has, such as the TCP socket for Prometheus. `None` for a simulated node.
     pub machine: Option<Machine>,
 }
@@ -35,8 +37,6 @@ pub struct Environment {
 pub struct Machine {
     /// The TCP socket on which Prometheus reads the node's metrics. Absent if metrics are turned off.
     pub metrics: Option<Arc<TcpListener>>,
-    /// The version and the commit of the program. A simulated node reports no commit.
-    pub build: Build,
 }
 
 /// Why an [`Environment`] cannot be created.
@@ -111,7 +111,8 @@ impl Environment {
             identity,
             disk: Arc::new(disk),
             stores: Arc::new(FjallStores::new(&settings.data.join("stores")).with_cache(settings.cache)),
-            machine: Some(Machine { metrics: listen_for_metrics(settings)?, build }),
+            build,
+            machine: Some(Machine { metrics: listen_for_metrics(settings)? }),
         })
     }
 }

@@ -26,6 +26,7 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ByteCount;
 use dfs_engine::chunk_store::{self, ChunkStore, OpenStore, StoreError, StoreSettings};
+use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::disk::metered::MeteredDisk;
 use dfs_engine::disk::{Disk, DiskLock};
 use dfs_engine::key_value::metered::MeteredStores;
@@ -121,21 +122,21 @@ pub fn start(settings: NodeSettings, environment: Environment) -> BoxFuture<'sta
 }
 
 async fn assemble(settings: NodeSettings, environment: Environment) -> Result<Node, StartError> {
-    let Environment { world, identity, disk, stores, machine } = environment;
+    let Environment { world, identity, disk, stores, build, machine } = environment;
     let (disk, stores) = (Arc::new(MeteredDisk::new(disk)), Arc::new(MeteredStores::new(stores)));
     if !settings.may_be_empty && is_empty(&world, settings.role.role(), disk.clone()).await? {
         return Err(StartError::Empty);
     }
     let mut lock = Some(lock(&world, disk.clone()).await?);
+    let level = Arc::new(open_level(&world, disk.clone(), build).await?);
     let (listen, max_udp_payload) = (settings.listen, settings.max_udp_payload);
-    let endpoint_settings = EndpointSettings { listen, max_udp_payload, ..EndpointSettings::default() };
+    let endpoint_settings = EndpointSettings { listen, max_udp_payload, build, ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity, endpoint_settings)?;
     let listening = endpoint.local_address().map_err(StartError::Socket)?;
     // Port zero was replaced by the port that the operating system chose.
     let address = settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), listening.port()));
-    let build = machine.as_ref().map_or_else(Build::default, |machine| machine.build);
     let opening =
-        Opening { world: &world, endpoint: &endpoint, address, build, node: settings.node, disk: disk.clone() };
+        Opening { world: &world, endpoint: &endpoint, address, level, node: settings.node, disk: disk.clone() };
     let role = match settings.role {
         RoleSettings::Metadata { metadata, snapshot_entries } => {
             opening.metadata(stores.clone(), metadata, snapshot_entries).await?
@@ -151,7 +152,6 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         endpoint,
         address,
         machine,
-        build,
         started: Instant::now(),
         disk,
         stores,
@@ -185,12 +185,17 @@ pub(crate) async fn lock(world: &World, disk: Arc<dyn Disk>) -> Result<DiskLock,
     }
 }
 
+/// Reads the format level of the data directory, and fails if `build` is too old for it.
+pub(crate) async fn open_level(world: &World, disk: Arc<dyn Disk>, build: Build) -> Result<DirectoryLevel, StartError> {
+    Ok(world.scope.blocking(move || DirectoryLevel::open(disk, build.levels)).await??)
+}
+
 /// The arguments for opening the stored data of a metadata or storage node.
 struct Opening<'a> {
     world: &'a World,
     endpoint: &'a Endpoint,
     address: SocketAddr,
-    build: Build,
+    level: Arc<DirectoryLevel>,
     node: NodeId,
     disk: Arc<dyn Disk>,
 }
@@ -202,9 +207,9 @@ impl Opening<'_> {
         seeds: Vec<HostAddress>,
         snapshot_entries: u64,
     ) -> Result<RoleParts, StartError> {
-        let Opening { world, endpoint, address, node, disk, .. } = self;
-        let peers = endpoint.peers();
-        let open = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries };
+        let Opening { world, endpoint, address, level, node, disk } = self;
+        let (peers, levels) = (endpoint.peers(), level.supported());
+        let open = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
         let raft = RaftEngine::open(open).await?;
         Ok(RoleParts::Metadata(NamespaceArguments {
             scope: world.scope.clone(),
@@ -230,7 +235,7 @@ impl Opening<'_> {
         may_replace: bool,
         mut location: Location,
     ) -> Result<RoleParts, StartError> {
-        let Opening { world, endpoint, address, build, node, disk } = self;
+        let Opening { world, endpoint, address, level, node, disk } = self;
         let (scope, entropy) = (&world.scope, world.entropy.clone());
         let index_disk = disk.clone();
         let index = scope.blocking(move || open_chunk_index(&*stores, &*index_disk)).await??;
@@ -270,7 +275,7 @@ impl Opening<'_> {
         }
         let heartbeat = HeartbeatArguments {
             location,
-            build,
+            level,
             handle: HeartbeatHandle::default(),
             may_replace,
             backups: backups.handle.clone(),

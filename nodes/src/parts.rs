@@ -8,7 +8,6 @@ use dfs_actors::runtime::meter::{Meter, MethodReport};
 use dfs_actors::runtime::supervisor::TreeStatus;
 use dfs_actors::storage::backup_actor::BackupArguments;
 use dfs_actors::storage::heartbeat::HeartbeatArguments;
-use dfs_core::build::Build;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::Service;
 use dfs_core::wire::metadata::{NodeDescription, NodeWork, RequestCount};
@@ -30,7 +29,6 @@ pub struct NodeParts {
     pub address: SocketAddr,
     /// What only a node on a real machine has, such as the TCP socket for Prometheus. `None` for a simulated node.
     pub machine: Option<Machine>,
-    pub build: Build,
     pub started: Instant,
     pub disk: Arc<MeteredDisk>,
     pub stores: Arc<MeteredStores>,
@@ -67,7 +65,7 @@ impl NodeParts {
             cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),
             node: identity.node().unwrap_or_default(),
-            build: self.build,
+            build: self.endpoint.build(),
             ready: match &self.role {
                 RoleParts::Metadata(namespace) => namespace.raft.leadership().leader.is_some(),
                 RoleParts::Storage(heartbeat, _) => heartbeat.ready.load(Ordering::Relaxed),

@@ -1,8 +1,9 @@
 //! Recovers the metadata cluster on one node that is not running.
 
 use crate::environment::Environment;
-use crate::node::{StartError, lock};
+use crate::node::{StartError, lock, open_level};
 use crate::settings::{NodeSettings, RoleSettings};
+use dfs_core::format::LevelRange;
 use dfs_core::id::NodeId;
 use dfs_engine::disk::directory::open_to_read;
 use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
@@ -27,20 +28,31 @@ pub fn recover(
     source: RecoverySource,
     lost: BTreeSet<NodeId>,
 ) -> BoxFuture<'_, Result<Result<RecoveredState, RecoveryError>, StartError>> {
-    let Environment { world, identity, disk, stores, .. } = environment;
+    let Environment { world, identity, disk, stores, build, .. } = environment;
     let address = settings.advertise.unwrap_or(settings.listen);
     let seeds = match &settings.role {
         RoleSettings::Metadata { metadata, .. } | RoleSettings::Storage { metadata, .. } => metadata.clone(),
     };
     Box::pin(async move {
         let _lock = lock(&world, disk.clone()).await?;
+        let levels = open_level(&world, disk.clone(), build).await?.supported();
         let recovering = async {
             let listen = SocketAddr::new(settings.listen.ip(), 0);
             let endpoint =
-                Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() })?;
+                Endpoint::bind(&world, identity, EndpointSettings { listen, build, ..EndpointSettings::default() })?;
             let peers = endpoint.peers();
-            let recovery =
-                RecoverRaft { world: &world, node: settings.node, address, seeds, peers, disk, stores, source, lost };
+            let recovery = RecoverRaft {
+                world: &world,
+                node: settings.node,
+                address,
+                seeds,
+                peers,
+                disk,
+                stores,
+                source,
+                lost,
+                levels,
+            };
             Ok(recovery.run().await)
         };
         world.scope.enter(recovering).await
@@ -63,7 +75,8 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
 /// Reads and checks a whole backup file.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if the file is incomplete or damaged.
-pub fn check_backup(path: &Path) -> io::Result<()> {
-    backup::verify(open_to_read(path)?).map(drop)
+/// [`io::ErrorKind::InvalidData`] if the file is incomplete or damaged. [`io::ErrorKind::Unsupported`] if it is
+/// too new for a build with these `levels`.
+pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
+    backup::verify(open_to_read(path)?, levels).map(drop)
 }

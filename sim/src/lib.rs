@@ -45,6 +45,7 @@ pub mod sweep;
 mod tenants;
 mod test_cluster;
 mod trace;
+mod upgrade;
 mod verdict;
 mod work_gate;
 mod world;

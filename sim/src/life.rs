@@ -20,6 +20,7 @@ use crate::story::space;
 use crate::swarm::RunPlan;
 use crate::tenants::{Pace, Tenants};
 use crate::test_cluster::{RECOVERS, TestCluster};
+use crate::upgrade::Upgrade;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::work_gate::WorkGate;
 use crate::world::SimWorld;
@@ -58,6 +59,9 @@ const ATTACK_PPM: u32 = 10_000;
 
 /// Probability of a recovery or of a changed mode in a round, if the plan has them, in parts per million.
 const OPERATOR_PPM: u32 = 250_000;
+
+/// Probability that a run upgrades the cluster to another build, in parts per million.
+const UPGRADE_PPM: u32 = 400_000;
 
 /// Probability that the space of deleted files is freed at the end of a run, in parts per million.
 const FREES_SPACE_PPM: u32 = 300_000;
@@ -124,8 +128,12 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let tenant_work = tenants.run(world.random("tenants"), &gate, TENANT_PACE);
     let objects = ObjectUsers::start(judge, &cluster.cluster.gateways).await?;
     let object_work = objects.run(world.random("objects"), &gate, OBJECT_PAUSE, true);
+    let mut draws = world.random("upgrade");
+    let mixed_rounds = draws.chance(UPGRADE_PPM).then(|| draws.within(2..=4));
+    let upgrade =
+        OptionFuture::from(mixed_rounds.map(|rounds| Upgrade::start(judge, draws, rounds))).await.transpose()?;
     let faults = async {
-        let outcome = rounds(&mut cluster, judge, &mut random, &plan, &gate, deadline).await;
+        let outcome = rounds(&mut cluster, judge, &mut random, &plan, upgrade, &gate, deadline).await;
         gate.is_over.set(true);
         outcome
     };
@@ -192,6 +200,7 @@ async fn rounds(
     judge: CheckedUser<'_>,
     random: &mut Random,
     plan: &RunPlan,
+    mut upgrade: Option<Upgrade<'_>>,
     gate: &WorkGate,
     deadline: Instant,
 ) -> Verdict {
@@ -206,8 +215,14 @@ async fn rounds(
         if let Some(victim) = plan.metadata_victim.filter(|_| number % 2 == 1) {
             cluster.snapshot(victim)?;
         }
+        if let Some(upgrade) = &mut upgrade {
+            upgrade.replace_builds(cluster).await?;
+        }
         let changed = change_mode(judge, plan, random).await?;
-        inject_faults(cluster, judge, plan.round(random)).await?;
+        tokio::try_join!(
+            inject_faults(cluster, judge, plan.round(random)),
+            try_join_all(upgrade.iter_mut().map(Upgrade::try_level))
+        )?;
         let healed = Instant::now();
         cluster.recover_all().await?;
         gate.is_closed.set(true);
@@ -220,6 +235,9 @@ async fn rounds(
         }
         cluster.until_whole(judge.user).await?;
         judge.shared.tally.recovery("round", healed.elapsed());
+        if let Some(upgrade) = &mut upgrade {
+            upgrade.check(cluster).await?;
+        }
         match changed {
             Some((node, NodeMode::Draining)) if random.chance(500_000) => {
                 operator::replace_drained(cluster, judge, node).await?

@@ -17,6 +17,7 @@ mod operator;
 mod repair;
 mod retirement;
 mod tenants;
+mod upgrade;
 
 pub use nodes::Nodes;
 

@@ -32,6 +32,7 @@ pub mod space;
 mod stopping;
 mod stores;
 mod tenants;
+mod upgrades;
 mod uploads;
 mod write_back;
 
@@ -129,6 +130,7 @@ impl Story {
             guards::all(),
             tenants::all(),
             objects::all(),
+            upgrades::all(),
         ]
         .into_iter()
         .flatten()

@@ -1,6 +1,6 @@
 //! Tests that the documents about setting up and upgrading a cluster are right.
 
-use crate::cluster::{Cluster, CommandResult, build, bytes, executable, this_build};
+use crate::cluster::{Cluster, CommandResult, build, bytes, executable, this_build, wait_until};
 
 #[test]
 fn nodes_and_clients_run_with_the_example_settings() {
@@ -67,4 +67,44 @@ fn a_cluster_is_upgraded_node_by_node_and_goes_back() {
         assert_eq!(running.unwrap(), std::fs::canonicalize(program).unwrap());
     }
     assert!((0..files).all(|file| cluster.get(&file.to_string()) == bytes(100_000, file)));
+}
+
+/// Tests promise A101 (`docs/PROMISES.md`). The next release is this one with one more format level.
+#[test]
+fn an_upgrade_can_be_undone_until_it_is_finalized() {
+    let cluster = Cluster::start(1, 1);
+    let scratch = cluster.scratch();
+    let restart = |program: &str, node: &str| {
+        let mut command = build(program);
+        command.args(["cluster", "restart", node, "--dir"]).arg(cluster.path());
+        CommandResult::run(command).succeeds();
+    };
+    let (old, new) = (this_build(), env!("CARGO_BIN_EXE_dfs-next-release"));
+    let backup = scratch.path().join("backup");
+    let finalize = || cluster.run(&["upgrade", "finalize", "--backup", backup.to_str().unwrap()]);
+    cluster.put("a", b"content");
+    assert!(finalize().succeeds().stderr.contains("nothing to do"));
+
+    restart(new, "metadata-1");
+    assert_eq!(cluster.json(&["upgrade", "status"])["lacking"], serde_json::json!(["storage-1"]));
+    finalize().fails(6, "storage-1");
+    restart(new, "storage-1");
+    restart(old, "metadata-1");
+    finalize().fails(6, "metadata-1");
+    assert!(!backup.exists());
+
+    restart(new, "metadata-1");
+    assert!(cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 2"));
+    finalize().succeeds();
+    assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 2);
+    assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
+
+    for node in ["storage-1", "metadata-1"] {
+        wait_until("the node has stored the level", || cluster.data(node).join("FORMAT").exists());
+        cluster.launcher(&["kill", node]).succeeds();
+        let mut command = executable();
+        command.args(["node", node.trim_end_matches("-1"), "--config"]).arg(cluster.settings_file(node));
+        CommandResult::run(command).fails(1, "it has format level 2, and this build supports level 1");
+    }
 }

@@ -27,6 +27,7 @@ use crate::world::{OwnedTask, Task, World};
 use batching::BatchingSocket;
 use config::QuicConfigs;
 use counters::RejectionCounters;
+use dfs_core::build::Build;
 use dfs_core::id::{ClusterId, ClusterIdentity, Incarnation, KeyId, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
@@ -63,6 +64,8 @@ pub struct EndpointSettings {
     pub handshakes_max: usize,
     /// The maximum memory for request messages of all connections together, in bytes.
     pub request_bytes_max: usize,
+    /// The program of this process, which peers learn when they connect.
+    pub build: Build,
 }
 
 impl Default for EndpointSettings {
@@ -75,6 +78,7 @@ impl Default for EndpointSettings {
             client_connections_max: 3072,
             handshakes_max: 256,
             request_bytes_max: 64 * 1024 * 1024,
+            build: Build::default(),
         }
     }
 }
@@ -198,7 +202,7 @@ impl Endpoint {
         let shared = Arc::new(Shared {
             quinn,
             world: world.clone(),
-            hello: Mutex::new(Hello::new(identity.peer())),
+            hello: Mutex::new(Hello { build: settings.build, ..Hello::new(identity.peer()) }),
             identity,
             validator,
             _tasks: tasks,
@@ -225,6 +229,12 @@ impl Endpoint {
     #[must_use]
     pub fn identity(&self) -> &PeerIdentity {
         self.shared.identity.peer()
+    }
+
+    /// Returns the program of this process.
+    #[must_use]
+    pub fn build(&self) -> Build {
+        self.shared.settings.build
     }
 
     /// Returns the id of the key that new connections use.

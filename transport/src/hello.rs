@@ -8,6 +8,7 @@
 
 use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
+use dfs_core::build::Build;
 use dfs_core::id::{ClusterIdentity, Incarnation, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::PROTOCOL_VERSIONS;
@@ -20,8 +21,8 @@ pub(crate) struct Hello {
     pub(crate) oldest: u16,
     /// The newest protocol version that the sender supports.
     pub(crate) newest: u16,
-    /// The software version of the sender, for logs.
-    pub(crate) build: String,
+    /// The version, the commit and the format levels of the sender.
+    pub(crate) build: Build,
     /// The cluster that the sender belongs to. Absent until the sender knows it.
     pub(crate) cluster: Option<ClusterIdentity>,
     pub(crate) role: Role,
@@ -41,7 +42,7 @@ impl Hello {
         Hello {
             oldest: *PROTOCOL_VERSIONS.start(),
             newest: *PROTOCOL_VERSIONS.end(),
-            build: env!("CARGO_PKG_VERSION").to_owned(),
+            build: Build::default(),
             cluster: None,
             role: identity.role,
             node: identity.node(),
@@ -57,10 +58,10 @@ impl Hello {
     }
 
     /// Checks the hello of a peer, the first message on a connection. Its role and node id must be those in the peer's
-    /// certificate, and it must share a protocol version with the `local` hello. If both sides know their cluster, both
+    /// certificate, and it must share a protocol version and a format level with the `local` hello. If both sides know their cluster, both
     /// clusters must be the same, and no side may be a metadata node with outdated metadata.
     pub(crate) fn check(&self, local: &Hello, certificate: &PeerIdentity) -> Result<(), Refusal> {
-        if self.oldest > local.newest || self.newest < local.oldest {
+        if self.oldest > local.newest || self.newest < local.oldest || !self.build.levels.overlaps(local.build.levels) {
             return Err(Refusal::UnsupportedVersion);
         }
         if self.role != certificate.role || self.node != certificate.node() {
@@ -119,6 +120,11 @@ mod tests {
         assert_eq!(hello(Some(1)).check(&ours, &client), Err(Refusal::NotPermitted));
         let newer = Hello { oldest: ours.newest + 1, newest: ours.newest + 2, ..hello(Some(1)) };
         assert_eq!(newer.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
+        let mut next = hello(Some(1));
+        next.build.levels = dfs_core::format::LevelRange::WITH_TRIAL;
+        assert_eq!(next.check(&ours, &node("3")), Ok(()));
+        next.build.levels.oldest = next.build.levels.newest;
+        assert_eq!(next.check(&ours, &node("3")), Err(Refusal::UnsupportedVersion));
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod overview;
 mod revocation;
 mod session;
 mod small_file;
+mod upgrade;
 mod upload;
 mod usage;
 
@@ -46,10 +47,10 @@ use dfs_core::wire::metadata::{
     FindConflict, FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted,
     ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions,
     ListUploads, ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory,
-    Once, OpenEntry, OpenSession, PrepareBlob, Purge, ReadBackup, RemoveDirectory, RemoveMetadataNode, RemoveUser,
-    RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNodeMode,
-    SetQuota, SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser,
-    StatFile, WhoAmI, WhoLeads,
+    Once, OpenEntry, OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveMetadataNode,
+    RemoveUser, RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership,
+    SetNodeMode, SetNote, SetQuota, SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime,
+    ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -274,7 +275,8 @@ impl NamespaceArguments {
                 respond(inbound, |request, _| self.read(client, move |access| access.check_usage(&request))).await;
             }
             ListEvents::METHOD => {
-                respond(inbound, |ListEvents { first }, _| self.read(client, move |access| access.events(first))).await;
+                let level = inbound.build.levels.newest;
+                respond(inbound, |request: ListEvents, _| self.list_events(request, client, level)).await;
             }
             FindReceipts::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
@@ -321,6 +323,9 @@ impl NamespaceArguments {
             ShowGrants::METHOD => {
                 respond(inbound, |request, _| self.read(client, move |access| access.show_grants(&request))).await;
             }
+            TakeSnapshot::METHOD => respond(inbound, |request, _| self.take_snapshot(request)).await,
+            Once::<RaiseLevel>::METHOD => respond(inbound, |request, _| self.raise_level(request, client)).await,
+            Once::<SetNote>::METHOD => self.write::<SetNote>(inbound, client).await,
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
             _ => Box::pin(self.serve_objects(inbound, client)).await,
         }

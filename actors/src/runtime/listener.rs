@@ -213,14 +213,14 @@ impl Router {
 
 /// Replaces a forwarded request by the request of the client, as if the client had sent it to this node.
 fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeForwarded { client, role, key, request } = inbound.decode()?;
+    let ServeForwarded { client, role, key, build, request } = inbound.decode()?;
     // A request cannot be forwarded twice, and nodes send their own.
     if request.method == ForwardRequest::METHOD || !role.is_client() {
         return Err(Refusal::Malformed);
     }
     let client = PeerIdentity::new(inbound.peer.domain, role, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
-    inbound.key = key;
+    (inbound.key, inbound.build) = (key, build);
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())
 }

@@ -167,11 +167,11 @@ impl BackupArguments {
                 break;
             }
         }
-        let history = self.history();
+        let (history, levels) = (self.history(), self.endpoint.build().levels);
         let last = self
             .on_disk(move |disk| {
                 disk.open(UNFINISHED, false)?.sync_data()?;
-                let last = backup::verify(disk.open(UNFINISHED, false)?)?.last;
+                let last = backup::verify(disk.open(UNFINISHED, false)?, levels)?.last;
                 // Later histories have higher numbers.
                 disk.rename(UNFINISHED, &format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number()))?;
                 remove_obsolete(disk, BACKUPS_KEPT)?;

@@ -25,7 +25,7 @@ use crate::storage::revocation_keeper::RevocationKeeper;
 use crate::storage::scrub_actor::{ScrubHandle, UnknownChunks};
 use crate::storage::storage_node::StorageNode;
 use deletion::Deletion;
-use dfs_core::build::Build;
+use dfs_core::format::FormatLevel;
 use dfs_core::id::BootId;
 use dfs_core::limit::LEADER_ATTEMPT_MS;
 use dfs_core::location::Location;
@@ -34,6 +34,7 @@ use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
+use dfs_engine::directory_level::DirectoryLevel;
 use dfs_engine::histogram::Histogram;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
@@ -117,8 +118,8 @@ pub struct HeartbeatArguments {
     pub refused: Arc<OnceLock<String>>,
     /// Where the node is.
     pub location: Location,
-    /// The version and the commit of the node's program.
-    pub build: Build,
+    /// The format level of the node's data directory. The actor raises it to that of the cluster.
+    pub level: Arc<DirectoryLevel>,
 }
 
 /// Counts heartbeats and their durations, for metrics.
@@ -234,6 +235,7 @@ impl HeartbeatArguments {
                     }
                     (interval, answered) = (reply.settings.heartbeat_interval(), Instant::now());
                     position.advance(reply.position);
+                    self.store_level(reply.level).await;
                     self.revocations.take_reply(&reply);
                     probes.follow(&self.node, &reply.probed);
                     self.take_reply(reply, leader, &mut newest_order, &mut deletion);
@@ -295,6 +297,7 @@ impl HeartbeatArguments {
             }
             saved => saved?,
         }
+        self.store_level(registered.level).await;
         self.node.time.restart();
         self.endpoint.set_cluster(registered.cluster);
         self.endpoint.set_incarnation(registered.incarnation);
@@ -315,10 +318,20 @@ impl HeartbeatArguments {
         Ok(registered)
     }
 
+    /// Stores the format level of the cluster. Until that succeeds, the node keeps the formats that it has, and each heartbeat tries again.
+    async fn store_level(&self, level: FormatLevel) {
+        if level > self.level.get() {
+            let directory = self.level.clone();
+            if let Ok(Err(error)) = self.node.scope.blocking(move || directory.raise(level)).await {
+                tracing::warn!(%error, "cannot store the format level of the cluster");
+            }
+        }
+    }
+
     /// Returns the part of the load that registrations and heartbeats have in common.
     fn load(&self) -> StorageLoad {
         let traffic = *self.node.traffic.lock();
-        StorageLoad { traffic, build: self.build, ..self.node.store.load() }
+        StorageLoad { traffic, ..self.node.store.load() }
     }
 
     fn heartbeat(

@@ -11,4 +11,5 @@ pub mod rebalance;
 pub mod settings;
 pub mod status;
 pub mod top;
+pub mod upgrade;
 pub mod why;

@@ -55,7 +55,7 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::StorageNodeStarted { .. } => "node",
         Decision::HealthChanged { .. } => "health",
         Decision::ModeSet { .. } | Decision::DiskFailing { .. } => "mode",
-        Decision::SettingsChanged { .. } => "settings",
+        Decision::SettingsChanged { .. } | Decision::LevelRaised { .. } => "settings",
         Decision::RepairBegan { .. } | Decision::RepairStuck { .. } | Decision::RepairEnded { .. } => "repair",
         Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
         Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
@@ -157,6 +157,7 @@ fn sentence(decision: &Decision) -> String {
         Decision::BucketLimitSet { by, user, buckets } => {
             format!("{by} has allowed {user} to own {}", count((*buckets).into(), "bucket", "buckets"))
         }
+        Decision::LevelRaised { by, level } => format!("{by} has raised the format level to {level}"),
         Decision::UnknownChunksDiscarded { by } => {
             format!("{by} has given up the chunks of files that recoveries have lost")
         }

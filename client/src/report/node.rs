@@ -137,7 +137,7 @@ pub struct StorageNodeReport {
 
 impl From<&StorageNodeInfo> for StorageNodeReport {
     fn from(node: &StorageNodeInfo) -> StorageNodeReport {
-        let build = node.load.map(|load| load.build);
+        let build = Some(node.build);
         StorageNodeReport {
             name: NodeName::storage(node.address.node).to_string(),
             id: node.address.node,

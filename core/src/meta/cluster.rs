@@ -9,3 +9,4 @@ pub mod query;
 pub mod request;
 pub mod revocation;
 pub mod storage_nodes;
+pub mod upgrade;

@@ -18,6 +18,7 @@ pub use range::{KeyRange, RowScan};
 pub use view::{Changes, Pairs, StateOverlay, StateReader};
 
 use crate::encoding;
+use crate::format::FormatLevel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -25,11 +26,16 @@ use std::ops::RangeBounds;
 
 /// A value that can be stored in a table. The order of its fields and variants is the storage format.
 pub trait Record: Serialize + DeserializeOwned {
-    /// The version of the format that this build writes. A changed format gets the next number.
+    /// The newest version of the format. A changed format gets the next number, and belongs to a new [`FormatLevel`].
     const VERSION: u8;
 
     /// Decodes the bytes of an earlier version. Released versions are read for ever, and replaced at the next write.
     fn from_older(_version: u8, _bytes: &[u8]) -> Option<Self> {
+        None
+    }
+
+    /// Encodes the record with an earlier version, if a cluster at `level` does not have the newest one.
+    fn to_older(&self, _level: FormatLevel) -> Option<Vec<u8>> {
         None
     }
 
@@ -38,7 +44,7 @@ pub trait Record: Serialize + DeserializeOwned {
         true
     }
 
-    /// Encodes the record with its version.
+    /// Encodes the record with its newest version.
     fn to_bytes(&self) -> Vec<u8> {
         encoding::encode_after(&[Self::VERSION], self)
     }
@@ -103,7 +109,8 @@ impl<K: Key, V: Record> Table<K, V> {
     }
 
     pub fn put(self, state: &mut StateOverlay<'_>, key: K, record: &V) {
-        state.put(self.encode(&key), record.to_bytes());
+        let bytes = record.to_older(state.level).unwrap_or_else(|| record.to_bytes());
+        state.put(self.encode(&key), bytes);
     }
 
     pub fn delete(self, state: &mut StateOverlay<'_>, key: K) {

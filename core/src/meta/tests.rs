@@ -50,6 +50,7 @@ mod surplus;
 mod times;
 mod trash;
 mod trash_bound;
+mod upgrade;
 mod upload;
 mod usage;
 mod version;
@@ -189,7 +190,9 @@ impl Machine {
     pub fn with_nodes(nodes: u64) -> Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
-        machine.apply(Initialise { cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
+        machine
+            .apply(Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret: SECRET })
+            .unwrap();
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();
         }
@@ -273,6 +276,7 @@ impl Machine {
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
         let address = SocketAddr::from(([10, 0, 0, 1], 7000));
         self.apply(RegisterNode {
+            build: Default::default(),
             location: Default::default(),
             node: NodeId(node),
             boot: BootId(boot),

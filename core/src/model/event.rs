@@ -1,6 +1,7 @@
 //! What the cluster and its operators have decided.
 
 use super::{AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, NodeAddress, NodeMode, Principal, Quota};
+use crate::format::FormatLevel;
 use crate::id::{History, KeyId, NodeId, SessionId};
 use crate::liveness::HealthChange;
 use crate::location::Location;
@@ -260,6 +261,13 @@ pub enum Decision {
         /// The number of buckets.
         buckets: u32,
     },
+    /// An operator has finalized an upgrade.
+    LevelRaised {
+        /// The name of the operator.
+        by: String,
+        /// The new format level.
+        level: FormatLevel,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -297,6 +305,13 @@ impl Decision {
         is_same
     }
 
+    /// Removes what a build cannot decode whose newest format level is `level`.
+    pub fn limit_to(&mut self, level: FormatLevel) {
+        if let Decision::SettingsChanged { changes, .. } = self {
+            changes.retain(|change| change.key.setting().level <= level);
+        }
+    }
+
     /// Returns the storage node that the decision is about, if any.
     #[must_use]
     pub fn storage_node(&self) -> Option<NodeId> {
@@ -310,6 +325,7 @@ impl Decision {
             | Decision::MetadataNodeAdded { .. }
             | Decision::MetadataNodeRemoved { .. }
             | Decision::SettingsChanged { .. }
+            | Decision::LevelRaised { .. }
             | Decision::KeyRevoked { .. }
             | Decision::RepairBegan { .. }
             | Decision::RepairStuck { .. }

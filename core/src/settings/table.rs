@@ -1,6 +1,7 @@
 //! The table of all cluster settings.
 
 use super::{ClusterSettings, InvalidSettings};
+use crate::format::FormatLevel;
 use crate::limit::REPLICATION_MAX;
 use crate::unit::Milliseconds;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub enum SettingKey {
     WriteDomainsMax,
     /// See [`ClusterSettings::session_lease_ms`].
     SessionLeaseMs,
+    /// See [`ClusterSettings::trial_note_max`]. It stays the last one.
+    TrialNoteMax,
 }
 
 /// The unit of a cluster setting.
@@ -68,12 +71,17 @@ pub struct ClusterSetting {
     pub relation: Option<&'static str>,
     /// Explains in one line what the setting does.
     pub about: &'static str,
+    /// The format level from which the setting can be changed.
+    pub level: FormatLevel,
 }
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// Descriptions of all cluster settings, in the order of [`SettingKey`].
-pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
+/// Descriptions of the cluster settings that users have, in the order of [`SettingKey`].
+pub const CLUSTER_SETTINGS: &[ClusterSetting] = ALL_SETTINGS.split_at(SettingKey::TrialNoteMax as usize).0;
+
+/// The same, and the setting of [`FormatLevel::TRIAL`].
+pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
     ClusterSetting {
         key: SettingKey::Replication,
         name: "replication",
@@ -82,6 +90,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: REPLICATION_MAX as u64,
         relation: Some("not more than storage nodes"),
         about: "default number of copies of each chunk; existing files keep theirs",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::HeartbeatIntervalMs,
@@ -91,6 +100,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 60_000,
         relation: None,
         about: "interval between heartbeats of a storage node",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::SuspectAfterMs,
@@ -100,6 +110,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: HOUR_MS,
         relation: Some("at least twice heartbeat_interval_ms"),
         about: "time without a heartbeat after which a storage node is suspect and gets no new work",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DeadAfterMs,
@@ -109,6 +120,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 24 * HOUR_MS,
         relation: Some("at least suspect_after_ms plus heartbeat_interval_ms"),
         about: "time without a heartbeat after which a storage node is dead and its copies do not count",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::UploadExpiryMs,
@@ -119,6 +131,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "time without progress after which an upload expires",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::BackupIntervalMs,
@@ -128,6 +141,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "interval between backups of the metadata on storage nodes",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::TokenLifetimeMs,
@@ -138,6 +152,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 30 * 24 * HOUR_MS,
         relation: None,
         about: "time for which a client can write to storage nodes without asking the metadata leader again",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DeleteGraceMs,
@@ -148,6 +163,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 365 * 24 * HOUR_MS,
         relation: None,
         about: "time for which deleted and replaced files can be restored",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::ScrubPeriodMs,
@@ -157,6 +173,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 365 * 24 * HOUR_MS,
         relation: None,
         about: "time in which each storage node reads all its chunks once to find damage",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RepairShare,
@@ -166,6 +183,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 100,
         relation: None,
         about: "how much repair a storage node does while clients use it, in percent; 100 for no pauses",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RebalanceMibPerS,
@@ -175,6 +193,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 1 << 20,
         relation: None,
         about: "MiB per second that the whole cluster moves to balance nodes and failure domains; 0 moves nothing",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::RebalanceMinMib,
@@ -184,6 +203,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 1 << 30,
         relation: None,
         about: "two storage nodes count as balanced if fewer MiB than this would have to move",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::DrainAfterErrors,
@@ -193,6 +213,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: 1 << 30,
         relation: None,
         about: "damaged chunks and read errors within a day after which a storage node is drained; 0 for never",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::WriteDomainsMax,
@@ -202,6 +223,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: REPLICATION_MAX as u64,
         relation: None,
         about: "an acknowledgement needs at most this many hosts, racks or zones; with 1, the loss of one host can lose files",
+        level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::SessionLeaseMs,
@@ -211,6 +233,17 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         max: HOUR_MS,
         relation: None,
         about: "silence after which a mount loses its locks",
+        level: FormatLevel::FIRST,
+    },
+    ClusterSetting {
+        key: SettingKey::TrialNoteMax,
+        name: "trial_note_max",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 1_000_000,
+        relation: None,
+        about: "highest note of a user",
+        level: FormatLevel::TRIAL,
     },
 ];
 
@@ -218,7 +251,7 @@ impl SettingKey {
     /// Returns the description of this setting.
     #[must_use]
     pub fn setting(self) -> &'static ClusterSetting {
-        &CLUSTER_SETTINGS[self as usize]
+        &ALL_SETTINGS[self as usize]
     }
 }
 
@@ -281,6 +314,7 @@ impl ClusterSettings {
             SettingKey::DrainAfterErrors => self.drain_after_errors,
             SettingKey::WriteDomainsMax => self.write_domains_max,
             SettingKey::SessionLeaseMs => self.session_lease_ms,
+            SettingKey::TrialNoteMax => self.trial_note_max,
         }
     }
 
@@ -305,15 +339,21 @@ impl ClusterSettings {
             SettingKey::DrainAfterErrors => self.drain_after_errors = value,
             SettingKey::WriteDomainsMax => self.write_domains_max = value,
             SettingKey::SessionLeaseMs => self.session_lease_ms = value,
+            SettingKey::TrialNoteMax => self.trial_note_max = value,
         }
         Ok(())
     }
 }
 
-/// Lists all settings. A stored list then does not depend on the defaults of the build that reads it.
+/// Lists all settings of the first format level, so that they do not depend on the defaults of the build that reads them. A
+/// later setting is listed only if it was changed, so that builds with and without it write the same bytes until then. Its default is
+/// therefore a part of the format.
 impl From<ClusterSettings> for Vec<(u16, u64)> {
     fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
-        CLUSTER_SETTINGS.iter().map(|setting| (setting.key as u16, settings.get(setting.key))).collect()
+        let is_listed = |setting: &&ClusterSetting| {
+            setting.level == FormatLevel::FIRST || settings.get(setting.key) != setting.default()
+        };
+        ALL_SETTINGS.iter().filter(is_listed).map(|setting| (setting.key as u16, settings.get(setting.key))).collect()
     }
 }
 
@@ -323,7 +363,7 @@ impl TryFrom<Vec<(u16, u64)>> for ClusterSettings {
     fn try_from(list: Vec<(u16, u64)>) -> Result<ClusterSettings, InvalidSettings> {
         let mut settings = ClusterSettings::default();
         for (number, value) in list {
-            if let Some(setting) = CLUSTER_SETTINGS.get(usize::from(number)) {
+            if let Some(setting) = ALL_SETTINGS.get(usize::from(number)) {
                 settings.set(setting.key, value)?;
             }
         }

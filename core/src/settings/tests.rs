@@ -15,8 +15,8 @@ fn the_defaults_agree_with_each_other() {
 #[test]
 fn the_table_has_every_setting_in_the_order_of_the_keys() {
     let shown = format!("{:?}", ClusterSettings::default());
-    assert_eq!(CLUSTER_SETTINGS.len(), shown.matches(": ").count(), "{shown}");
-    for (place, setting) in CLUSTER_SETTINGS.iter().enumerate() {
+    assert_eq!(table::ALL_SETTINGS.len(), shown.matches(": ").count(), "{shown}");
+    for (place, setting) in table::ALL_SETTINGS.iter().enumerate() {
         assert_eq!(setting.key as usize, place);
         assert!(shown.contains(&format!("{}: {}", setting.name, setting.default())), "{}", setting.name);
         assert_eq!(setting.read(&setting.shown(setting.max)), Some(setting.max), "{}", setting.name);
@@ -28,11 +28,11 @@ fn the_table_has_every_setting_in_the_order_of_the_keys() {
 #[test]
 fn each_setting_is_set_and_read_by_its_key() {
     let mut settings = ClusterSettings::default();
-    for (setting, value) in CLUSTER_SETTINGS.iter().zip(1..) {
+    for (setting, value) in table::ALL_SETTINGS.iter().zip(1..) {
         settings.set(setting.key, value).unwrap();
     }
-    let read: Vec<u64> = CLUSTER_SETTINGS.iter().map(|setting| settings.get(setting.key)).collect();
-    assert_eq!(read, (1..=CLUSTER_SETTINGS.len() as u64).collect::<Vec<_>>());
+    let read: Vec<u64> = table::ALL_SETTINGS.iter().map(|setting| settings.get(setting.key)).collect();
+    assert_eq!(read, (1..=table::ALL_SETTINGS.len() as u64).collect::<Vec<_>>());
 }
 
 #[test]

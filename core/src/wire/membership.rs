@@ -8,6 +8,7 @@ pub use crate::model::replica::*;
 use super::NodeAddress;
 use super::metadata::StorageLoad;
 use crate::checksum::Digest;
+use crate::format::FormatLevel;
 use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
 use crate::location::Location;
 use crate::model::Revoked;
@@ -52,6 +53,8 @@ pub struct Registered {
     pub settings: ClusterSettings,
     /// The key with which the node checks tokens.
     pub key: StoreKey,
+    /// The format level of the cluster. The node stores it in its data directory before it uses it.
+    pub level: FormatLevel,
 }
 
 /// Shows the leader that a storage node is alive. Also contains the reports of the node.
@@ -149,6 +152,8 @@ pub struct HeartbeatReply {
     pub surplus: Vec<InventoryRecord>,
     /// The length of the revocation list. The node requests the entries that it lacks with [`FetchRevocations`].
     pub revocations: u64,
+    /// See [`Registered::level`].
+    pub level: FormatLevel,
 }
 
 /// Requests up to [`REVOCATIONS_PAGE_MAX`](crate::limit::REVOCATIONS_PAGE_MAX) entries of the revocation list, oldest first.

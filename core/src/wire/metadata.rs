@@ -41,7 +41,7 @@ pub use usage::*;
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
 pub use crate::model::{access::*, access_key::*, bucket::*, object::*};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
-pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upload::*};
+pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
 pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

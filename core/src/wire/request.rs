@@ -120,6 +120,10 @@ crate::requests! {
         95 abort_multipart  Once<AbortMultipart>     => ()                [Client, Metadata, Gateway] Write;
         96 list_multiparts  ListMultiparts           => KeyPage<MultipartInfo> [Client, Metadata, Gateway] List;
         97 list_parts       ListParts                => PartPage          [Client, Metadata, Gateway] Write;
+        98 take_snapshot    TakeSnapshot             => bool              [Admin, Metadata]  Admin;
+        99 raise_level      Once<RaiseLevel>         => bool              [Admin, Metadata]  Admin;
+        // Only the trial format level has this one.
+        100 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -133,7 +133,7 @@ fn read(disk: &dyn Disk, path: &str) -> io::Result<Option<Identity>> {
     let mut bytes = [0; BYTES + 1];
     let length = try_read(&*file, 0, &mut bytes)?.ok_or_else(unreadable)?;
     let bytes = &bytes[..length];
-    if length >= 12 && bytes[..8] == MAGIC && (1..VERSION).contains(&u32_at(bytes, 8)) {
+    if length >= 12 && bytes[..8] == MAGIC && u32_at(bytes, 8) != VERSION {
         return Err(io::ErrorKind::Unsupported.into());
     }
     Identity::decode(bytes).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())

@@ -32,6 +32,8 @@
 //! to its header. A record is complete if header and trailer are valid and agree. The CRCs of the blocks verify the
 //! payload.
 //!
+//! Every version keeps the magic, the version, the store id, the store mark and the CRC of the header in their places.
+//!
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
 use dfs_core::checksum::{ChunkSums, Digest, block_count, crc32c};
@@ -224,6 +226,15 @@ impl Header {
             && header.position == position
             && header.layout.is_possible();
         fits.then_some(header)
+    }
+
+    /// Returns the version of the header at the start of `bytes`, if this store has written it and this build cannot read it.
+    #[must_use]
+    pub fn unknown_version(bytes: &[u8], owner: &Owner) -> Option<u16> {
+        let bytes = bytes.get(..HEADER_BYTES).filter(|bytes| bytes[..8] == HEADER_MAGIC)?;
+        let version = u16::from_le_bytes([bytes[8], bytes[9]]);
+        let is_own = (u128_at(bytes, 16), u128_at(bytes, 32)) == (owner.store.0, owner.mark);
+        (version != VERSION && is_own && crc32c(&bytes[..124]) == u32_at(bytes, 124)).then_some(version)
     }
 }
 

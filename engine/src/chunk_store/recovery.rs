@@ -138,7 +138,7 @@ fn load_identity(disk: &dyn Disk, fresh: Owner, empty: bool) -> Result<Identity,
         }
         Ok(None) => Err(StoreError::IdentityLost),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(StoreError::IdentityLost),
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(StoreError::OldFormat),
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(StoreError::OtherFormat),
         Err(error) if is_unreadable(&error) => Err(StoreError::IdentityUnreadable),
         Err(error) => Err(error.into()),
     }

@@ -184,7 +184,7 @@ impl<'s> Scan<'s> {
     /// Returns the header at the current position if there is a valid one. Skips the page if the disk cannot read it.
     fn read_header(&mut self) -> io::Result<Option<Header>> {
         match try_read(self.file, self.at.offset, &mut self.buffer[..HEADER_BYTES])? {
-            Some(filled) => Ok(Header::decode(&self.buffer[..filled], &self.owner, self.at)),
+            Some(filled) => decode_header(&self.buffer[..filled], &self.owner, self.at),
             None => self.skip_page().map(|()| None),
         }
     }
@@ -230,7 +230,7 @@ impl<'s> Scan<'s> {
                 break;
             }
             for page in self.buffer[..filled].chunks(PAGE_BYTES as usize) {
-                if let Some(header) = Header::decode(page, &self.owner, self.at) {
+                if let Some(header) = decode_header(page, &self.owner, self.at)? {
                     return Ok(Some(header));
                 }
                 let start = self.at.offset;
@@ -284,6 +284,13 @@ impl<'s> Scan<'s> {
         }
         Ok(Condition::Whole(trailer.checksum))
     }
+}
+
+/// Like [`Header::decode`], but an unknown version is an error. The store would otherwise take the record for garbage, and overwrite it.
+fn decode_header(bytes: &[u8], owner: &Owner, at: Position) -> io::Result<Option<Header>> {
+    let Some(version) = Header::unknown_version(bytes, owner) else { return Ok(Header::decode(bytes, owner, at)) };
+    let text = format!("a chunk record has version {version}, which this build does not know");
+    Err(io::Error::new(io::ErrorKind::Unsupported, text))
 }
 
 /// Adds the page at the offset `start` to sorted ranges of pages.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | snapshot | a snapshot file without its secret; empty if there was none |
 //! | entries | frames like those in a snapshot file, each with some encoded log entries, without secrets |
+//! | level | a frame with the format level of the cluster (16-bit little-endian) |
 //! | last 16 bytes | length of the snapshot (64-bit little-endian), and the magic `DFS-BKP\n` |
 
 use super::codec::{self, CodecError};
@@ -15,14 +16,18 @@ use super::log_store::{decode_entry, encode_entry};
 use super::network::SNAPSHOT_CHUNK_BYTES;
 use super::snapshot::{SnapshotFile, encode_frame};
 use super::types::{LogEntry, Payload, StoredMembership};
+use crate::directory_level;
 use crate::disk::DiskFile;
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition};
 use std::io;
 use std::sync::Arc;
 
 const MAGIC: [u8; 8] = *b"DFS-BKP\n";
-const FOOTER_BYTES: u64 = 16;
+/// The size of the frame with the level, and of what follows it. Every release finds the level there.
+const FOOTER_BYTES: u64 = 11 + 16;
+const LEVEL: u8 = b'F';
 const ENTRIES: u8 = b'L';
 /// Approximate maximum size of a page in bytes. A frame of the snapshot has about half this size.
 const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
@@ -33,8 +38,9 @@ pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPositi
     let (last, length) = snapshot.as_ref().map(|(last, file)| (*last, file.length - file.header)).unzip();
     let length = length.unwrap_or(0);
     let next = last.map_or(0, |last| last + 1);
-    let end = next.max(local.state().applied + 1);
-    let position = position.unwrap_or(BackupPosition { snapshot: last, offset: 0, next, end });
+    let (applied, level) = local.network.machine.applied_level();
+    let end = next.max(applied + 1);
+    let position = position.unwrap_or(BackupPosition { snapshot: last, offset: 0, next, end, level });
     if position.snapshot != last || position.offset > length || position.next > position.end {
         return Err(Refusal::BackupGone);
     }
@@ -65,7 +71,7 @@ async fn entries_page(
     snapshot_bytes: u64,
 ) -> Result<BackupPage, Refusal> {
     if position.next >= position.end {
-        let bytes = [snapshot_bytes.to_le_bytes(), MAGIC].concat();
+        let bytes = footer(position.level, snapshot_bytes).map_err(|_| Refusal::Internal)?;
         return Ok(BackupPage { bytes, next: None });
     }
     let log = local.own().log.reader().ok_or(Refusal::Stopping)?;
@@ -91,11 +97,17 @@ async fn entries_page(
     Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
 }
 
+/// Returns the last bytes of a backup file.
+pub(super) fn footer(level: FormatLevel, snapshot_bytes: u64) -> io::Result<Vec<u8>> {
+    Ok([&encode_frame(LEVEL, &level.0.to_le_bytes())?[..], &snapshot_bytes.to_le_bytes(), &MAGIC].concat())
+}
+
 /// A complete backup file.
 pub(super) struct Backup {
     /// The whole file.
     file: SnapshotFile,
     snapshot_bytes: u64,
+    level: FormatLevel,
 }
 
 impl Backup {
@@ -106,13 +118,16 @@ impl Backup {
     pub(super) fn open(file: Arc<dyn DiskFile>) -> io::Result<Backup> {
         let file = SnapshotFile::of(file)?;
         let end = file.length.checked_sub(FOOTER_BYTES).ok_or(CodecError::Damaged)?;
-        let footer = file.read_part(end, FOOTER_BYTES as usize)?;
-        let (snapshot_bytes, magic) = footer.split_first_chunk().ok_or(CodecError::Damaged)?;
+        let last = file.read_part(end, FOOTER_BYTES as usize)?;
+        let (snapshot_bytes, magic) =
+            last.last_chunk::<16>().and_then(|last| last.split_first_chunk()).ok_or(CodecError::Damaged)?;
         let snapshot_bytes = u64::from_le_bytes(*snapshot_bytes);
         if magic != MAGIC || snapshot_bytes > end {
             return Err(CodecError::Damaged.into());
         }
-        Ok(Backup { file, snapshot_bytes })
+        let (kind, level, _) = file.frame_at(end)?;
+        let level = level.try_into().ok().filter(|_| kind == LEVEL).ok_or(CodecError::Damaged)?;
+        Ok(Backup { file, snapshot_bytes, level: FormatLevel(u16::from_le_bytes(level)) })
     }
 
     /// Returns the snapshot, or `None` if the backup contains only log entries.
@@ -153,9 +168,11 @@ pub struct BackupContent {
 /// Reads and checks a whole backup file.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if the file is incomplete, damaged, or not a backup.
-pub fn verify(file: Arc<dyn DiskFile>) -> io::Result<BackupContent> {
+/// [`io::ErrorKind::InvalidData`] if the file is incomplete, damaged, or not a backup. [`io::ErrorKind::Unsupported`]
+/// if it is too new for a build with these `levels`.
+pub fn verify(file: Arc<dyn DiskFile>, levels: LevelRange) -> io::Result<BackupContent> {
     let backup = Backup::open(file)?;
+    levels.check_readable(backup.level).map_err(directory_level::into_io)?;
     let snapshot = backup.snapshot().map(|snapshot| snapshot.verify()).transpose()?;
     let (last, mut members) = snapshot.map(|meta| (meta.last_log_id, meta.last_membership)).unwrap_or_default();
     let mut next = last.map_or(0, |last| last.index + 1);

@@ -1,9 +1,10 @@
 //! The encodings of Raft's data on disk and between metadata nodes. They are separate from openraft's types, which
 //! change with its releases.
 //!
-//! Stored values start with a version byte. The version of a message is that of its request.
+//! Stored values start with the version of their kind. The version of a message is that of its request.
 
 use super::types::{LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id};
+use crate::key_value::Pairs;
 use dfs_core::encoding;
 use dfs_core::meta::Entry;
 use serde::de::DeserializeOwned;
@@ -12,41 +13,75 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 
-/// The version byte of all stored values.
-const STORED_VERSION: u8 = 13;
 /// No log reaches a higher index. Decoding refuses one, so that adding to an index cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
+
+/// A kind of value that is stored.
+pub(super) trait Stored {
+    /// The first byte of its encoding.
+    const VERSION: u8;
+}
+
+macro_rules! versions {
+    ($($kind:ty: $version:literal;)+) => {$(
+        impl Stored for $kind {
+            const VERSION: u8 = $version;
+        }
+    )+};
+}
+
+// The heads of logs and snapshots have their versions next to their types. A new command needs no new version of the entry.
+versions! {
+    EntryForm: 1;
+    EntryForm<&Entry>: 1;
+    LogIdForm: 1;
+    Option<LogIdForm>: 1;
+    VoteForm: 1;
+    StoredMembershipForm: 1;
+    // A count or a digest.
+    u64: 1;
+    // A page of a snapshot, its secret, and a page of entries in a backup.
+    Pairs: 1;
+    Option<Vec<u8>>: 1;
+    Vec<Vec<u8>>: 1;
+}
 
 /// Why a stored value cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
     #[error("a stored record of Raft is damaged")]
     Damaged,
-    #[error("a stored record of Raft has version {0}, which this build does not know")]
+    #[error(
+        "a stored record of Raft has version {0}, which this build does not know; use the build that has written it"
+    )]
     UnknownVersion(u8),
 }
 
 impl From<CodecError> for io::Error {
     fn from(error: CodecError) -> io::Error {
-        io::Error::new(io::ErrorKind::InvalidData, error)
+        // Damaged files are replaced, and those of another build must stay.
+        match error {
+            CodecError::Damaged => io::Error::new(io::ErrorKind::InvalidData, error),
+            CodecError::UnknownVersion(_) => io::Error::new(io::ErrorKind::Unsupported, error),
+        }
     }
 }
 
 /// Encodes a value for storage, with the version byte first.
-pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encoding::encode_after(&[STORED_VERSION], value)
+pub(super) fn encode<T: Stored + Serialize>(value: &T) -> Vec<u8> {
+    encoding::encode_after(&[T::VERSION], value)
 }
 
 /// Returns the number of bytes that [`encode`] returns.
-pub(super) fn size<T: Serialize>(value: &T) -> usize {
-    size_of_val(&STORED_VERSION) + encoding::size(value)
+pub(super) fn size<T: Stored + Serialize>(value: &T) -> usize {
+    size_of_val(&T::VERSION) + encoding::size(value)
 }
 
 /// Decodes a value that [`encode`] has encoded.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub(super) fn decode<T: Stored + DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Damaged),
-        Some((&STORED_VERSION, rest)) => encoding::decode(rest).map_err(|_| CodecError::Damaged),
+        Some((&version, rest)) if version == T::VERSION => encoding::decode(rest).map_err(|_| CodecError::Damaged),
         Some((&version, _)) => Err(CodecError::UnknownVersion(version)),
     }
 }

@@ -176,6 +176,12 @@ impl RaftHandle {
         backup::read_page(&self.local, position).await
     }
 
+    /// Returns true if the snapshot of this node includes the log entry with this index. Otherwise, starts a new one.
+    #[must_use]
+    pub fn request_snapshot(&self, index: u64) -> bool {
+        self.local.network.machine.request_snapshot(index)
+    }
+
     /// Returns how far the history has come in the log entries that this node has applied.
     #[must_use]
     pub fn history(&self) -> HistoryProgress {

@@ -91,7 +91,8 @@ impl Initialisation<'_> {
         }
         // If this fails, Raft has stopped, which the next step notices.
         let _ = self.local.raft().trigger().elect(true).await;
-        let command = Initialise { cluster, settings, secret };
+        let level = self.local.network.machine.level().supported().newest;
+        let command = Initialise { cluster, settings, secret, level };
         self.introductions.initialises.store(true, Ordering::Relaxed);
         let written = timeout(INITIALISE_WAIT, self.write_first(command)).await;
         self.introductions.initialises.store(false, Ordering::Relaxed);

@@ -3,6 +3,7 @@
 //! An introduction says who and where a node is, how far its log reaches, and whether it takes part in Raft. Nodes
 //! introduce themselves when they start, and while they hear no leader. The leader does so regularly.
 
+use super::RaftFailure;
 use super::agreement::KnownDigests;
 use super::local_member::LocalMember;
 use super::member_faults::MemberReports;
@@ -138,6 +139,12 @@ impl Introductions {
 
     /// Stores what another node has reported. `own` is the introduction that it gets from this node.
     fn learn(&self, own: &Introduction, other: &Introduction) {
+        // This node could not decode the entries of the leader, and would only fall behind.
+        if let Err(unsupported) = self.local.network.machine.level().supported().check_readable(other.level)
+            && own.cluster.is_none_or(|cluster| Some(cluster) == other.cluster)
+        {
+            return self.local.states.send_modify(|state| state.running = Err(RaftFailure::Level(unsupported)));
+        }
         if yields_to(own, other) && own.member == self.local.member() {
             self.local.give_up_log(format_args!("is also used by a process at {}", other.address));
         }
@@ -197,6 +204,7 @@ impl Introductions {
             member: own.id,
             address: self.local.address,
             cluster: self.local.state().cluster,
+            level: self.local.state().level,
             participation: self.local.participation(),
             log: own.log.extent().unwrap_or_default(),
             state: self.local.network.machine.applied_position(),

@@ -54,8 +54,11 @@ pub(super) enum LogOpenError {
 }
 
 impl From<CodecError> for LogOpenError {
-    fn from(_: CodecError) -> LogOpenError {
-        LogOpenError::Damaged
+    fn from(error: CodecError) -> LogOpenError {
+        match error {
+            CodecError::Damaged => LogOpenError::Damaged,
+            CodecError::UnknownVersion(_) => LogOpenError::Io(error.into()),
+        }
     }
 }
 

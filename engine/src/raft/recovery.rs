@@ -15,6 +15,7 @@ use super::wire::Introduction;
 use super::{RaftOpenError, introductions, open_directory};
 use crate::disk::{Disk, DiskFile};
 use crate::key_value::KeyValueStores;
+use dfs_core::format::LevelRange;
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta::{self, NodeRecord};
@@ -66,6 +67,8 @@ pub struct RecoverRaft<'w> {
     pub source: RecoverySource,
     /// The other metadata nodes that are known to have lost their disks for good.
     pub lost: BTreeSet<NodeId>,
+    /// The format levels of this build.
+    pub levels: LevelRange,
 }
 
 /// The metadata with which a recovered cluster continues.
@@ -121,6 +124,9 @@ pub enum RecoveryError {
     /// The backup is incomplete or damaged.
     #[error("the backup is damaged or incomplete")]
     Backup,
+    /// Another build has written the backup, in a format that this one does not know.
+    #[error("cannot restore the backup: {0}")]
+    BackupFormat(io::Error),
     /// The data directory belongs to another node, or cannot be used.
     #[error(transparent)]
     Open(#[from] RaftOpenError),
@@ -163,7 +169,8 @@ impl RecoverRaft<'_> {
         if !restores && !self.has_files().await? {
             return Err(RecoveryError::Nothing);
         }
-        let machine = StateMachine::open(&self.world.scope, self.disk.clone(), self.stores.clone()).await?;
+        let machine =
+            StateMachine::open(&self.world.scope, self.disk.clone(), self.stores.clone(), self.levels).await?;
         let members = machine.position().await?.membership;
         let (log, problem) = self.log().await?;
         let log_damaged = problem.is_some();
@@ -180,8 +187,8 @@ impl RecoverRaft<'_> {
                 if machine.applied().is_some() || logged.is_some() {
                     return Err(RecoveryError::NotEmpty);
                 }
-                let checked = file.clone();
-                let content = self.blocking(move || backup::verify(checked).map_err(invalid_backup)).await?;
+                let (checked, levels) = (file.clone(), self.levels);
+                let content = self.blocking(move || backup::verify(checked, levels).map_err(invalid_backup)).await?;
                 self.check_others(&content.members).await?;
                 self.mark(RESTORE).await?;
                 self.restore(&machine, file.clone()).await?;
@@ -380,5 +387,9 @@ fn names(nodes: &[NodeId]) -> String {
 }
 
 fn invalid_backup(error: io::Error) -> RecoveryError {
-    if error.kind() == io::ErrorKind::InvalidData { RecoveryError::Backup } else { error.into() }
+    match error.kind() {
+        io::ErrorKind::InvalidData => RecoveryError::Backup,
+        io::ErrorKind::Unsupported => RecoveryError::BackupFormat(error),
+        _ => error.into(),
+    }
 }

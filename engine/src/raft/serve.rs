@@ -12,7 +12,7 @@ use super::network::SNAPSHOT_CHUNK_BYTES;
 use super::own_member::OwnMember;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
-use super::types::{MemberId, TypeConfig};
+use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
     Append, AppendAnswer, AskPreVote, AskVote, InstallSnapshot, Introduce, ShowTerm, SnapshotAnswer, StreamAppends,
     TransferLeadership, VoteAnswer,
@@ -25,7 +25,6 @@ use dfs_transport::exchange::{CallError, Exchange, ReceiveHalf};
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
-use std::future::ready;
 use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::Arc;
@@ -176,6 +175,7 @@ impl RaftServer {
         self.local.check_memory(&own, append.vote.term, append.previous)?;
         let request: AppendEntriesRequest<TypeConfig> = append.try_into().map_err(|_| Refusal::Malformed)?;
         check_append(&self.local, &own, &request)?;
+        store_level(&self.local, &request).await?;
         let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
         let response = own.raft.append_entries(request).await.map_err(|_| Refusal::Stopping)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -197,7 +197,10 @@ impl RaftServer {
     async fn append_all(&self, own: OwnMember, exchange: Exchange, peer: NodeId) {
         let (mut send, receive) = exchange.into_split();
         let (local, member) = (self.local.clone(), own.clone());
-        let is_accepted = move |request: &_| ready(check_append(&local, &member, request).is_ok());
+        let is_accepted = move |request: &_| {
+            let (checked, stored) = (check_append(&local, &member, request), store_level(&local, request));
+            async move { checked.is_ok() && stored.await.is_ok() }
+        };
         let mut answers = pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
         while let Some(Ok(answer)) = answers.next().await {
             if answer.is_ok() {
@@ -259,6 +262,30 @@ fn check_append(
 ) -> Result<(), Refusal> {
     let entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
     local.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
+}
+
+/// Gives the data directory the format level of these entries, before they are in its log. The leader has proposed them after the
+/// cluster got this level, but this node may not have applied that yet.
+fn store_level(
+    local: &LocalMember,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> impl Future<Output = Result<(), Refusal>> + use<> {
+    let levels = request.entries.iter().filter_map(|entry| match &entry.payload {
+        Payload::Normal(entry) => Some(entry.command.level()),
+        Payload::Blank | Payload::Membership(_) => None,
+    });
+    let machine = &local.network.machine;
+    let higher = levels.max().filter(|level| *level > machine.level().get()).map(|level| (machine.clone(), level));
+    async move {
+        let Some((machine, level)) = higher else { return Ok(()) };
+        let directory = machine.level().clone();
+        machine.scope().blocking(move || directory.raise(level)).await.map_err(|_| Refusal::Stopping)?.map_err(
+            |error| {
+                tracing::error!(%error, "cannot store the format level of the cluster");
+                Refusal::StoreFailed
+            },
+        )
+    }
 }
 
 /// Admits one incoming snapshot at a time, and cancels it when a newer one is announced. The sender of the earlier one

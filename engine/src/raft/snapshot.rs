@@ -61,6 +61,10 @@ struct SnapshotHeader {
     digest: u64,
 }
 
+impl codec::Stored for SnapshotHeader {
+    const VERSION: u8 = 1;
+}
+
 /// An open snapshot file. The file stays readable when a newer snapshot replaces it.
 #[derive(Clone)]
 pub(super) struct SnapshotFile {

@@ -5,6 +5,7 @@ use super::clock::ClusterClock;
 use super::participation::Participation;
 use super::state_machine::{StateMachine, StateSummary};
 use super::types::{MemberId, StoredMembership, TypeConfig};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
@@ -37,6 +38,8 @@ pub struct RaftState {
     pub cluster: Option<ClusterIdentity>,
     /// The cluster-wide settings that this metadata node has applied last, or `None` if the cluster is not initialised.
     pub settings: Option<ClusterSettings>,
+    /// The format level that this metadata node has applied last.
+    pub level: FormatLevel,
     /// `Ok` while Raft is running, otherwise the reason why Raft stopped.
     pub running: Result<(), RaftFailure>,
 }
@@ -90,6 +93,7 @@ impl RaftState {
             cluster_time: summary.time,
             cluster: summary.cluster,
             settings: summary.settings,
+            level: summary.level,
             running: metrics.running_state.as_ref().copied().map_err(|fatal| failure.unwrap_or(fatal.into())),
         }
     }

@@ -32,8 +32,10 @@ use super::snapshot::{SnapshotFile, SnapshotWriter, StatePosition, state_pages};
 use super::types::{Applied, LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use super::view::{StateView, StoreView};
 use super::wire::AppliedPosition;
+use crate::directory_level::{DirectoryLevel, unsupported_level};
 use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
 use dfs_core::meta::{self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
 use dfs_core::settings::ClusterSettings;
@@ -78,6 +80,8 @@ pub(super) struct StateSummary {
     pub cluster: Option<ClusterIdentity>,
     /// The cluster-wide settings, or `None` if the cluster is not initialised.
     pub settings: Option<ClusterSettings>,
+    /// The format level of the cluster.
+    pub level: FormatLevel,
     /// The length of the revocation list.
     pub revocations: u64,
     /// The registered storage nodes.
@@ -93,6 +97,8 @@ struct Shared {
     lane: Lane,
     disk: Arc<dyn Disk>,
     stores: Arc<dyn KeyValueStores>,
+    /// It is never lower than the level of anything in the state or in the log.
+    level: Arc<DirectoryLevel>,
     /// The current store of the state, or `None` after the shutdown of the engine.
     state: Mutex<Option<Arc<StateStore>>>,
     /// What readers see of the state. It changes together with `summary`.
@@ -218,14 +224,16 @@ impl StateMachine {
         let state = self.current()?;
         let before = self.0.summary.borrow().clone();
         let mut checkpoints = self.0.checkpoints.lock().clone();
+        let level = self.0.level.clone();
         let applying = self.0.lane.run(move || {
-            let (answers, summary) = apply(&*state.store, &entries, &before, &mut checkpoints)?;
+            let (answers, summary) = apply(&*state.store, &entries, &before, &level, &mut checkpoints)?;
             Ok((answers, summary, checkpoints))
         });
         let (answers, summary, checkpoints) = applying.await?.map_err(|error| {
             tracing::error!(%error, "cannot apply a log entry; this node must stop");
             self.failed(match &error {
                 ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
+                ApplyError::Level(error) => unsupported_level(error).map_or(RaftFailure::Storage, RaftFailure::Level),
                 ApplyError::State(_) | ApplyError::Store(_) => RaftFailure::Storage,
             });
             io::Error::other(error)
@@ -260,6 +268,10 @@ impl StateMachine {
         snapshot.as_ref().map(|snapshot| (snapshot.position.last.map_or(0, |last| last.index), snapshot.file.clone()))
     }
 
+    pub(super) fn level(&self) -> &Arc<DirectoryLevel> {
+        &self.0.level
+    }
+
     pub(super) fn disk(&self) -> &dyn Disk {
         &*self.0.disk
     }
@@ -279,6 +291,8 @@ enum ApplyError {
     State(#[from] StateError),
     #[error("the metadata state cannot be written")]
     Store(#[from] KeyValueError),
+    #[error("the format level of the cluster cannot be stored: {0}")]
+    Level(#[from] io::Error),
 }
 
 /// Applies log entries in order, and commits their changes as one batch. `before` is the summary of the state before.
@@ -287,6 +301,7 @@ fn apply(
     store: &dyn KeyValue,
     entries: &[LogEntry],
     before: &StateSummary,
+    level: &DirectoryLevel,
     checkpoints: &mut Checkpoints,
 ) -> Result<(Vec<Applied>, StateSummary), ApplyError> {
     let view = StoreView(store);
@@ -317,6 +332,7 @@ fn apply(
         false => before.storage_nodes.clone(),
     };
     let mut summary = summarise(&overlay, storage_nodes)?;
+    level.raise(summary.level)?;
     let mut batch = Batch::new();
     for (key, value) in overlay.into_changes() {
         match value {
@@ -347,6 +363,7 @@ fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> 
         time: counters.time,
         history: counters.history,
         revocations: counters.revocations,
+        level: meta::format_level(view)?,
         cluster,
         settings,
         storage_nodes,

@@ -159,6 +159,7 @@ async fn open(
     let disk = Arc::new(DirectoryDisk::open(directory).unwrap());
     let peers = endpoint.peers();
     let open = OpenRaft {
+        levels: Default::default(),
         world,
         node,
         address,
@@ -192,6 +193,7 @@ fn bytes(raft: &RaftHandle) -> Vec<(Vec<u8>, Vec<u8>)> {
 fn register(node: u64) -> RegisterNode {
     let number = u128::from(node);
     RegisterNode {
+        build: Default::default(),
         location: Default::default(),
         node: NodeId(node),
         boot: BootId(number),
@@ -391,7 +393,17 @@ async fn a_disk_that_fails_ends_raft() {
     let (node, address, peers) = (NodeId(2), endpoint.local_address().unwrap(), endpoint.peers());
     let (disk, stores) = (machine.disk(), Arc::new(MemoryStores::default()));
     let (seeds, snapshot_entries) = (Vec::new(), 20_000);
-    let open = OpenRaft { world: &world, node, address, seeds, peers, disk, stores, snapshot_entries };
+    let open = OpenRaft {
+        world: &world,
+        node,
+        address,
+        seeds,
+        peers,
+        disk,
+        stores,
+        snapshot_entries,
+        levels: Default::default(),
+    };
     let raft = RaftEngine::open(open).await.unwrap();
     raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
     machine.fail_syncs();

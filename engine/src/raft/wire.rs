@@ -7,6 +7,7 @@ use super::agreement::Checkpoints;
 use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
 use super::participation::{LogExtent, Participation};
 use super::types::{LogId, MemberId, TypeConfig, Vote};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::{ClusterIdentity, NodeId};
 use dfs_core::meta::Entry;
 use dfs_core::position::LogPosition;
@@ -112,6 +113,8 @@ pub(super) struct Introduction {
     pub address: SocketAddr,
     /// The cluster that the sender belongs to, or `None` if it does not know one.
     pub cluster: Option<ClusterIdentity>,
+    /// The format level of that cluster, as far as the sender knows.
+    pub level: FormatLevel,
     /// Whether the sender takes part in Raft.
     pub participation: Participation,
     /// How far the sender's log reaches.
@@ -152,6 +155,7 @@ impl Introduction {
             member,
             address,
             cluster: None,
+            level: FormatLevel::FIRST,
             participation,
             log,
             state,

@@ -54,7 +54,10 @@ impl LogWriter {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
             let time = self.local.clock.read(state.term, state.cluster_time);
-            Entry::new(time, self.local.clock.leadership(state.term), caller, command)
+            let entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
+            // Members with an older build could not decode it.
+            entry.command.check_level(state.level)?;
+            entry
         };
         entry.limit_time(self.wall_clock.now());
         entry.check_size()?;

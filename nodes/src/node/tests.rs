@@ -101,6 +101,7 @@ impl TestCluster {
         let (role, node) = (settings.role.role(), settings.node);
         let stores: &Path = &settings.data.join("stores");
         let environment = Environment {
+            build: Default::default(),
             world: World::production(&format!("{role}-{node}")),
             identity: self.identity(role, &node.to_string()),
             disk,

@@ -1,9 +1,10 @@
 //! A node of a simulated cluster.
 
-use super::ClusterError;
+use super::{ClusterError, SETTLE_TIMEOUT};
 use crate::disk::Crash;
 use crate::verdict::AnyError;
 use crate::world::Machine;
+use dfs_core::build::Build;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, Node, RecoverySource};
@@ -18,18 +19,20 @@ pub struct Member {
     identity: Identity,
     pub(super) settings: NodeSettings,
     pub(super) node: Option<Node>,
+    /// The program of the next start.
+    pub build: Build,
 }
 
 impl Member {
     pub(super) fn new(machine: Machine, identity: Identity, settings: NodeSettings) -> Member {
-        Member { machine, identity, settings, node: None }
+        Member { machine, identity, settings, node: None, build: Build::default() }
     }
 
     /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
     pub fn duplicate(&self, number: u64) -> Member {
         let (machine, mut settings) = (self.machine.duplicate(number), self.settings.clone());
         settings.listen.set_ip(machine.address());
-        Member::new(machine, self.identity.clone(), settings)
+        Member { build: self.build, ..Member::new(machine, self.identity.clone(), settings) }
     }
 
     /// Boots the machine and starts the node with the data on its disk. If the node does not start, the machine is
@@ -46,6 +49,17 @@ impl Member {
                 Err(error)
             }
         }
+    }
+
+    /// Starts a node that must not run, and returns why it does not start or ends by itself.
+    pub async fn run_until_it_ends(&mut self) -> Result<String, AnyError> {
+        if let Err(error) = self.start().await {
+            return Ok(error.to_string());
+        }
+        let node = self.node.as_ref().ok_or("the node was started")?;
+        let ended = tokio::time::timeout(SETTLE_TIMEOUT, node.ended()).await;
+        self.crash(Crash::Process);
+        Ok(ended.map_err(|_| format!("{} keeps running", self.name()))?.to_string())
     }
 
     /// Recovers the metadata cluster on this node, which must not be running. `lost` are the nodes without their disks.
@@ -68,7 +82,14 @@ impl Member {
     fn boot(&mut self) -> Environment {
         let life = self.machine.boot();
         let identity = self.identity.clone();
-        Environment { world: life.world, identity, disk: life.disk, stores: life.stores, machine: None }
+        Environment {
+            world: life.world,
+            identity,
+            disk: life.disk,
+            stores: life.stores,
+            build: self.build,
+            machine: None,
+        }
     }
 
     /// Stops the machine at once, without stopping the node first.

@@ -208,7 +208,13 @@ fn only_changed_pairs_of_a_state_are_read() {
         StateTables::clone(&changed)
     };
     apply(
-        Initialise { cluster: ClusterId(1), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) }.into(),
+        Initialise {
+            level: Default::default(),
+            cluster: ClusterId(1),
+            settings: ClusterSettings::default(),
+            secret: TokenSecret([1; 32]),
+        }
+        .into(),
     );
     let (time, path) = (FileTime(0), |name| FilePath::from(FileName::new(name).unwrap()));
     let key = |id| RequestKey {

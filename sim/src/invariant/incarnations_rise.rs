@@ -56,6 +56,7 @@ mod tests {
         let mut test = TestEvidence::new();
         test.set_chunks(&[]);
         let record = NodeRecord {
+            build: Default::default(),
             location: Default::default(),
             node: NodeId(1),
             incarnation: Incarnation(incarnation),

@@ -81,6 +81,7 @@ impl TestEvidence {
 
 fn node_record(node: u64, store: u128) -> NodeRecord {
     NodeRecord {
+        build: Default::default(),
         location: Default::default(),
         node: NodeId(node),
         incarnation: Incarnation(1),

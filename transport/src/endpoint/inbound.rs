@@ -4,6 +4,7 @@ use crate::exchange::Exchange;
 use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
 use bytes::Bytes;
+use dfs_core::build::Build;
 use dfs_core::id::{ClusterIdentity, Incarnation, KeyId};
 use dfs_core::model::Signer;
 use dfs_core::refusal::Refusal;
@@ -39,6 +40,8 @@ pub struct InboundRequest {
     pub incarnation: Option<Incarnation>,
     /// What the connection is used for: small messages or bulk data.
     pub class: ConnectionClass,
+    /// The program of the sender. The reply must contain nothing of a higher format level than it supports.
+    pub build: Build,
     /// The service that the request is for.
     pub service: Service,
     /// The number of the requested method within the service.

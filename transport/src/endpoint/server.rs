@@ -137,7 +137,7 @@ async fn serve_connection(
         limits.nodes.lock().insert(peer.clone(), address.ip());
     }
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
-    tracing::debug!(%peer, %address, build = hello.build, "accepted a connection");
+    tracing::debug!(%peer, %address, build = %hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();
     let session = Arc::new(Session { shared, limits, dispatch, peer, key, address, hello });
     let end = loop {
@@ -198,6 +198,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
                 cluster: session.hello.cluster,
                 incarnation: session.hello.incarnation,
                 class: session.hello.class,
+                build: session.hello.build,
                 service,
                 method: header.method,
                 version: header.version,

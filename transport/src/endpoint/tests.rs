@@ -37,7 +37,7 @@ fn header() -> RequestHeader {
 }
 
 fn refusal(refusal: &Refusal) -> Vec<u8> {
-    encode_frame(FrameKind::Refusal, refusal, 1000).unwrap().to_vec()
+    encode_frame(FrameKind::Refusal, &refusal.for_peer(), 1000).unwrap().to_vec()
 }
 
 #[tokio::test]

@@ -257,9 +257,9 @@ impl ReceiveHalf {
     }
 }
 
-/// Decodes a refusal. Returns [`Refusal::Internal`] for one that this build does not know, which a newer peer may send.
+/// Decodes a refusal. Returns [`Refusal::Internal`] if the bytes are none.
 pub(super) fn decode_refusal(bytes: &[u8]) -> Refusal {
-    wire::decode(bytes).unwrap_or(Refusal::Internal)
+    Refusal::from_peer(bytes).unwrap_or(Refusal::Internal)
 }
 
 impl Drop for ReceiveHalf {

@@ -182,7 +182,7 @@ impl SendHalf {
         let limits = self.timer.limits();
         let deadline = limits.deadline.map(|deadline| deadline.max(Instant::now() + REFUSAL_WAIT));
         self.timer.set_limits(WaitLimits { deadline, ..limits });
-        self.send_payload(frame::encode_frame(FrameKind::Refusal, &refusal, self.message_max)?).await?;
+        self.send_payload(frame::encode_frame(FrameKind::Refusal, &refusal.for_peer(), self.message_max)?).await?;
         self.finish()
     }
 

@@ -142,7 +142,7 @@ impl UnreachableReason {
     /// Closes a connection and reports this reason to the peer. Does nothing if the connection is already closed.
     pub(crate) fn close(&self, connection: &Connection) {
         let (code, reason) = match self {
-            UnreachableReason::Hello(refusal) => (HELLO, wire::encode(refusal)),
+            UnreachableReason::Hello(refusal) => (HELLO, wire::encode(&refusal.for_peer())),
             UnreachableReason::PeerCertificate(CertificateFault::OtherDomain) => (OTHER_DOMAIN, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Expired) => (EXPIRED, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Revoked) => (REVOKED, Vec::new()),
@@ -158,7 +158,9 @@ impl UnreachableReason {
     fn of_close(close: &quinn::ApplicationClose) -> UnreachableReason {
         match u32::try_from(close.error_code.into_inner()) {
             Ok(DONE) => UnreachableReason::Stopping,
-            Ok(HELLO) => wire::decode(&close.reason).map_or(UnreachableReason::NotAPeer, UnreachableReason::Hello),
+            Ok(HELLO) => {
+                Refusal::from_peer(&close.reason).map_or(UnreachableReason::NotAPeer, UnreachableReason::Hello)
+            }
             Ok(UNNAMED) => UnreachableReason::OwnCertificate(CertificateFault::Unnamed),
             Ok(OTHER_DOMAIN) => UnreachableReason::OwnCertificate(CertificateFault::OtherDomain),
             Ok(EXPIRED) => UnreachableReason::OwnCertificate(CertificateFault::Expired),

@@ -32,7 +32,7 @@ impl NamespaceArguments {
         };
         let to = Destination { address, role: Role::Metadata, node: Some(node) };
         let (client, role) = (inbound.peer.name.clone(), inbound.peer.role);
-        let forwarded = ServeForwarded { client, role, key: inbound.key, request };
+        let forwarded = ServeForwarded { client, role, key: inbound.key, build: inbound.build, request };
         let silence = Duration::from_millis(METADATA_ATTEMPT_MS);
         // The Raft protocol uses the other connection, so clients cannot delay it.
         let class = ConnectionClass::Bulk;

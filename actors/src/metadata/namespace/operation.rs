@@ -2,11 +2,12 @@
 
 use super::NamespaceArguments;
 use crate::metadata::repair_scheduler::RepairMessage;
+use dfs_core::format::FormatLevel;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
+    AddMetadataNode, ChangeSettings, Decision, DiscardUnknown, Event, ExplainChunks, ExplainedChunks, ListEvents, Once,
     RemoveMetadataNode, RequestKey, SetNodeMode,
 };
 use tokio::time::Instant;
@@ -34,7 +35,12 @@ impl NamespaceArguments {
     pub(super) async fn add_member(&self, request: Once<AddMetadataNode>, client: &Caller) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeAdded { by: client.to_string(), member: node };
-        self.change_members(request.key, client, self.raft.add_member(node), decision).await
+        let add = async {
+            self.raft.check_leadership()?;
+            self.check_member(node, self.raft.state().level).await?;
+            self.raft.add_member(node).await
+        };
+        self.change_members(request.key, client, add, decision).await
     }
 
     pub(super) async fn remove_member(
@@ -67,6 +73,18 @@ impl NamespaceArguments {
         while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
         self.events.add(Decision::UnknownChunksDiscarded { by: client.to_string() });
         Ok(())
+    }
+
+    /// Lists events for a client whose newest format level is `level`.
+    pub(super) async fn list_events(
+        &self,
+        request: ListEvents,
+        client: &Caller,
+        level: FormatLevel,
+    ) -> Result<Vec<(u64, Event)>, Refusal> {
+        let mut events = self.read(client, move |access| access.events(request.first)).await?;
+        events.iter_mut().for_each(|(_, event)| event.decision.limit_to(level));
+        Ok(events)
     }
 
     pub(super) async fn explain(&self, request: ExplainChunks, deadline: Instant) -> Result<ExplainedChunks, Refusal> {

@@ -50,6 +50,7 @@ impl NamespaceArguments {
             address: NodeAddress { node: record.node, address: record.address },
             incarnation: record.incarnation,
             store: record.store,
+            build: record.build,
             location: record.location,
             mode: record.mode.at(self.raft.cluster_time()),
             health: status.health,
@@ -123,8 +124,10 @@ impl NamespaceArguments {
     /// # Errors
     /// Returns a refusal if this node is not the leader, or cannot confirm that it still leads.
     pub async fn overview(&self, deadline: Instant) -> Result<ClusterSummary, Refusal> {
-        let read = |view: &StateView| Ok::<_, StateError>((meta::cluster(view)?, meta::counters(view)?));
-        let (cluster, totals) = self.raft.read(read).await?;
+        let read = |view: &StateView| {
+            Ok::<_, StateError>((meta::cluster(view)?, meta::counters(view)?, meta::format_level(view)?))
+        };
+        let (cluster, totals, level) = self.raft.read(read).await?;
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let leadership = self.raft.leadership();
         let leader = leadership.leader.ok_or(Refusal::Unavailable)?;
@@ -153,6 +156,7 @@ impl NamespaceArguments {
             domains: Domains::count(&domains),
             cluster: cluster.id,
             history: cluster.history,
+            level,
             unknown_chunks: beating().map(|load| load.unknown_chunks).sum(),
             unknown_bytes: beating().map(|load| load.unknown_bytes).sum(),
             leader,

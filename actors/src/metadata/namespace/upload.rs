@@ -215,7 +215,7 @@ mod tests {
     fn reports_cannot_avoid_their_check_by_arriving_before_the_upload() {
         let mut state = StateOverlay::new(&EmptyState);
         let (settings, secret) = (ClusterSettings::default(), TokenSecret([1; 32]));
-        apply(&mut state, Initialise { cluster: ClusterId(1), settings, secret });
+        apply(&mut state, Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret });
         let blob = meta::counters(&state).unwrap().next_blob;
         assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::UploadGone));
 

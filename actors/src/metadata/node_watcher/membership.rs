@@ -153,7 +153,8 @@ impl WatcherArguments {
                 };
                 let location = request.location;
                 let decision = Decision::StorageNodeStarted { node, start, address, location: location.clone() };
-                let incarnation = self.raft.write(RegisterNode { node, boot, store, address, location }).await?;
+                let command = RegisterNode { node, boot, store, address, location, build: inbound.build };
+                let incarnation = self.raft.write(command).await?;
                 self.events.add(decision);
                 incarnation
             }
@@ -164,7 +165,7 @@ impl WatcherArguments {
         let _ = watcher.send_message(WatcherMessage::Heartbeat(received));
         let secret = self.raft.read_local(|view| meta::token_secret(view)).await?.ok_or(Refusal::Unavailable)?;
         let (members, key) = (self.raft.leadership().members, secret.key(node, store));
-        Ok(Registered { cluster, incarnation, members, settings, key })
+        Ok(Registered { cluster, incarnation, members, settings, key, level: self.raft.state().level })
     }
 
     /// Checks that a process with another data directory or address may take the number of a storage node. It may be a clone of
@@ -269,6 +270,7 @@ impl WatcherArguments {
             backup_bytes: self.freed.backup_bytes(),
             settings,
             revocations: self.raft.revocations(),
+            level: state.level,
         })
     }
 

@@ -153,7 +153,7 @@ fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
             td.number.optional { (of_load(&|load| html! { (ByteCount(load.chunk_bytes)) })) }
             td.number.minor { (of_load(&|load| html! { (ByteCount(load.available_bytes)) })) }
             td.minor { (of_load(&|load| load.certificate_expires.map_or_else(unknown, |end| certificate(end, now)))) }
-            td.optional { (of_load(&|load| html! { (load.build) })) }
+            td.optional { (node.build) }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `meta`: adds and removes metadata nodes, and backs up and recovers the metadata.
 
-mod backup;
+pub mod backup;
 mod discard;
 mod recover;
 

@@ -20,8 +20,6 @@ use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{MetadataNodeInfo, NodeMode, StorageNodeInfo};
 use std::collections::BTreeMap;
 
-/// The table of versions names this many nodes in a row. `--json` has the version of each node.
-const NAMES_PER_VERSION_MAX: usize = 4;
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli nodes
@@ -132,17 +130,12 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
 fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     let metadata = nodes.metadata.iter().map(|node| node.address.node);
     let metadata = metadata.map(|node| (members.get(&node).map(|member| member.build), NodeName::metadata(node)));
-    let storage =
-        nodes.storage.iter().map(|node| (node.load.map(|load| load.build), NodeName::storage(node.address.node)));
-    let mut builds = BTreeMap::<_, Vec<String>>::new();
-    metadata.chain(storage).for_each(|(build, name)| builds.entry(build).or_default().push(name.to_string()));
+    let storage = nodes.storage.iter().map(|node| (Some(node.build), NodeName::storage(node.address.node)));
+    let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
+    metadata.chain(storage).for_each(|(build, name)| builds.entry(build).or_default().push(name));
     let mut table = Table::new(["VERSION", "NODES"]);
     for (build, names) in builds.iter().rev() {
-        let names = match names.len() {
-            _ if builds.len() == 1 => "all".to_owned(),
-            ..=NAMES_PER_VERSION_MAX => names.join(", "),
-            all => format!("{} and {} more", names[..NAMES_PER_VERSION_MAX].join(", "), all - NAMES_PER_VERSION_MAX),
-        };
+        let names = if builds.len() == 1 { "all".to_owned() } else { super::upgrade::names(names) };
         table.row([&or_unknown(*build), &names]);
     }
     table.to_string()
@@ -206,6 +199,7 @@ pub mod tests {
             address: address(node),
             incarnation: Incarnation(4),
             store: StoreId(1),
+            build: Build { version: Version([1, 2, 3]), commit: GitCommit::parse("8d6aba2c31"), ..Build::default() },
             health: Health::Unknown,
             mode: NodeMode::Active,
             silent_ms: None,
@@ -225,7 +219,6 @@ pub mod tests {
             chunk_count: 7,
             pending_copies: 3,
             refuses_chunks: true,
-            build: Build { version: Version([1, 2, 3]), commit: GitCommit::parse("8d6aba2c31") },
             ..StorageLoad::default()
         };
         let full =
@@ -241,8 +234,8 @@ pub mod tests {
              storage-2  127.0.0.1:7102  unknown                     4      ?      ?        ?\n\
              storage-3  127.0.0.1:7102  alive, read-only            4  5 MiB  1 GiB        3\n\n\
              VERSION           NODES\n\
-             1.2.3+8d6aba2c31  storage-3\n\
-             ?                 metadata-1, metadata-2, storage-2\n"
+             1.2.3+8d6aba2c31  storage-2, storage-3\n\
+             ?                 metadata-1, metadata-2\n"
         );
     }
 }

@@ -146,6 +146,13 @@ pub enum EventDetails {
         /// The name in the certificate of the operator.
         by: String,
     },
+    /// An operator finalized an upgrade. The kind is `settings`.
+    LevelRaised {
+        /// The name in the certificate of the operator.
+        by: String,
+        /// The new format level.
+        level: u16,
+    },
     /// An administrator added a user. The kind is `access`.
     UserAdded {
         /// The name in the certificate of the administrator.
@@ -373,6 +380,7 @@ impl From<&Decision> for EventDetails {
             }
             Decision::BucketRemoved { by, place } => EventDetails::BucketRemoved { by, bucket: place.to_string() },
             Decision::BucketLimitSet { by, user, buckets } => EventDetails::BucketLimitSet { by, user, buckets },
+            Decision::LevelRaised { by, level } => EventDetails::LevelRaised { by, level: level.0 },
             Decision::UnknownChunksDiscarded { by } => EventDetails::UnknownChunksDiscarded { by },
         }
     }

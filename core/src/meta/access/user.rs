@@ -10,7 +10,7 @@ use crate::meta::table::{MetadataError, PageBudget, StateReader};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
     ANONYMOUS, AddUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal, Quota, RemoveUser, Revoked,
-    Rights, SetBucketLimit, SetMembership, SetQuota,
+    Rights, SetBucketLimit, SetMembership, SetNote, SetQuota,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -84,6 +84,14 @@ pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), Met
         return Err(Refusal::UserRemoved { user: user.to_owned() }.into());
     }
     Ok(())
+}
+
+/// Executes the command of the trial level.
+pub fn set_note(tx: &mut Transaction<'_>, request: &SetNote) -> Result<u64, MetadataError> {
+    let record = existing(&tx.state, &request.user)?;
+    let (before, note) = (record.note, request.note.min(tx.cluster()?.settings.trial_note_max));
+    tx.put(USERS, request.user.clone(), &UserRecord { note, ..record });
+    Ok(before)
 }
 
 /// Returns a user that was added.

@@ -1,7 +1,9 @@
 //! Commands about the cluster and its storage nodes.
 
-use super::query;
-use crate::id::{BootId, ClusterId, Incarnation, NodeId, StoreId};
+use super::{query, upgrade};
+use crate::build::Build;
+use crate::format::FormatLevel;
+use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
 use crate::limit::REPLICATION_MAX;
 use crate::location::{Domains, Location};
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
@@ -26,6 +28,8 @@ pub struct Initialise {
     pub settings: ClusterSettings,
     /// The secret from which the keys of storage nodes are derived.
     pub secret: TokenSecret,
+    /// The first format level of the cluster.
+    pub level: FormatLevel,
 }
 
 /// Registers a start of a storage node's process. Returns the number of this start (incarnation). Repeating the command
@@ -42,16 +46,20 @@ pub struct RegisterNode {
     pub address: SocketAddr,
     /// Where the node is.
     pub location: Location,
+    /// The program that the node runs.
+    pub build: Build,
 }
 
 /// Creates the cluster. Repeating the command changes nothing.
 pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
-    let Initialise { cluster, settings, secret } = command.clone();
+    let Initialise { cluster, settings, secret, level } = command.clone();
     if let Some(record) = tx.get(CLUSTER, ())? {
         return if record.cluster.id == cluster { Ok(()) } else { Err(Refusal::WrongCluster.into()) };
     }
     settings.check().map_err(Refusal::from)?;
-    let record = ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings };
+    let record =
+        ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings, level };
+    tx.state.level = level;
     tx.put(CLUSTER, (), &record);
     tx.put(SECRETS, (), &SecretRecord::new(secret));
     Ok(())
@@ -76,12 +84,13 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
 
 /// Registers a process start of a storage node. If the node has another store (data directory) than before, its
 /// generation increases, so that all copies on the old store stop counting without any change to their records. The number of a
-/// removed node is refused, whatever its store.
+/// removed node is refused, whatever its store, and so is a build without the format level of the cluster.
 pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
-    let RegisterNode { node, boot, store, address, location } = command.clone();
+    let RegisterNode { node, boot, store, address, location, build } = command.clone();
     if !location.names().into_iter().all(Location::is_name) {
         return Err(Refusal::Malformed.into());
     }
+    upgrade::check_build(NodeName::storage(node), build, tx.state.level)?;
     let known = tx.node(node)?;
     if known.as_ref().is_some_and(|known| known.mode == NodeMode::Removed) {
         return Err(Refusal::NodeRemoved.into());
@@ -105,7 +114,11 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     tx.counters.storage_nodes += u64::from(is_new);
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
-    tx.put(NODES, node, &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location });
+    tx.put(
+        NODES,
+        node,
+        &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location, build },
+    );
     if is_new || has_moved {
         count_domains(tx)?;
     }

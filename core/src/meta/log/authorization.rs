@@ -30,6 +30,8 @@ impl Command {
             | Command::ExpireObjects(_)
             | Command::ImportKeySecret(_)
             | Command::SetBucketLimit(_)
+            | Command::RaiseLevel(_)
+            | Command::SetNote(_)
             | Command::AddUser(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),

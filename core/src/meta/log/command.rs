@@ -4,9 +4,11 @@
 //! it. A `once` command can be written only with a request key, as a [`Once`]. A `repeatable` one has no further effect when it
 //! is repeated, or is written by the leader for its own purposes.
 //!
-//! The order of the rows is the format of the log and of kept results. Once released, rows can only be added at the end.
+//! The order of the rows is the format of the log and of kept results. Once released, rows never change. New ones
+//! follow under the mark of a new [`FormatLevel`], before that of the trial level.
 //! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
+use crate::format::FormatLevel;
 use crate::id::{Incarnation, InodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
@@ -20,7 +22,7 @@ use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
 use crate::meta::cluster::request::RecordRequest;
 use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
-use crate::meta::cluster::{event, history, membership, request};
+use crate::meta::cluster::{event, history, membership, request, upgrade};
 use crate::meta::commit::checked::CheckedCommit;
 use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
@@ -46,9 +48,10 @@ use crate::model::{
     CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, Home, ImportKeySecret, KeySecret, ListEntry,
     MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, Purge, Purged, PutDirectory,
-    RemoveBucket, RemoveDirectory, RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, SetAttributes,
-    SetBucketLimit, SetClaim, SetMembership, SetNodeMode, SetQuota, SetReplication, StoredObject,
+    RaiseLevel, RemoveBucket, RemoveDirectory, RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, SetAttributes,
+    SetBucketLimit, SetClaim, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
 };
+use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
@@ -74,7 +77,10 @@ pub trait LogCommand: Into<Proposal> {
 }
 
 macro_rules! commands {
-    ($($times:ident $command:ident => $outcome:ty, $execute:path;)+) => {
+    ($([$level:ident] $($times:ident $command:ident => $outcome:ty, $execute:path;)+)+) => {
+        commands!(@rows $($($level $times $command => $outcome, $execute;)+)+);
+    };
+    (@rows $($level:ident $times:ident $command:ident => $outcome:ty, $execute:path;)+) => {
         /// A command in the Raft log.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[allow(missing_docs, reason = "each variant is documented at its type")]
@@ -106,6 +112,10 @@ macro_rules! commands {
         )+
 
         impl Command {
+            fn level_of_row(&self) -> FormatLevel {
+                match self { $(Command::$command(_) => FormatLevel::$level),+ }
+            }
+
             pub(super) fn run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
                 Ok(match self { $(Command::$command(command) => Outcome::$command($execute(tx, command)?)),+ })
             }
@@ -124,6 +134,7 @@ macro_rules! commands {
 }
 
 commands! {
+    [FIRST]
     repeatable Initialise      => (),              membership::initialise;
     repeatable Tick            => (),              tick;
     repeatable RegisterNode    => Incarnation,     membership::register;
@@ -179,6 +190,9 @@ commands! {
     once       CompleteMultipart => StoredObject,  multipart::complete;
     once       AbortMultipart  => (),              multipart::abort;
     repeatable ExpireObjects   => (),              lifecycle::expire;
+    once       RaiseLevel      => bool,            upgrade::raise;
+    [TRIAL]
+    once       SetNote         => u64,             user::set_note;
 }
 
 /// Changes nothing except cluster time, which every [`Entry`](crate::meta::Entry) advances. The leader writes this command when there are
@@ -187,6 +201,26 @@ commands! {
 pub struct Tick;
 
 impl Command {
+    /// Returns the lowest format level whose builds can decode the command.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Command::ChangeSettings(ChangeSettings { changes }) => {
+                changes.iter().map(|change| change.key.setting().level).max().unwrap_or_default()
+            }
+            _ => self.level_of_row(),
+        }
+    }
+
+    /// Checks that a cluster at `level` has the command. The leader calls this before it proposes an entry.
+    ///
+    /// # Errors
+    /// [`Refusal::LevelTooLow`].
+    pub fn check_level(&self, level: FormatLevel) -> Result<(), Refusal> {
+        let needed = self.level();
+        if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
+    }
+
     /// Removes what backups must not contain.
     pub fn hide_secrets(&mut self) {
         match self {
@@ -294,6 +328,8 @@ impl fmt::Display for Command {
             Command::ExpireObjects(ExpireObjects { bucket, versions, uploads, .. }) => {
                 write!(f, "expire {} versions and {} uploads in the bucket #{bucket}", versions.len(), uploads.len())
             }
+            Command::RaiseLevel(RaiseLevel { level }) => write!(f, "raise the format level to {level}"),
+            Command::SetNote(SetNote { user, note }) => write!(f, "set the note of {user:?} to {note}"),
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),
             Command::DeleteFile(request) => write!(f, "delete {:?}", request.path.to_string()),

@@ -11,7 +11,7 @@ use crate::meta::commit::upload::CreateUpload;
 use crate::meta::inode::quota;
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
-use crate::meta::state::{CLUSTER, Transaction};
+use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
 use crate::model::RequestKey;
 use crate::position::LeadershipId;
@@ -80,9 +80,10 @@ impl Entry {
     /// Executes the command if its caller may. With a request key, it is executed only once, and a retry returns the first result. A change
     /// that depends on locks is refused if their session has ended.
     fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
-        if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !CLUSTER.contains(&tx.state, ())? {
+        if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !tx.is_initialised {
             return Err(Refusal::Unavailable.into());
         }
+        self.command.check_level(tx.state.level)?;
         tx.request.user = access::user_of(&tx.state, &self.caller)?;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();

@@ -1,6 +1,8 @@
 //! The records of the cluster itself: its settings, storage nodes, callers and requests.
 
+use crate::build::Build;
 use crate::checksum::Digest;
+use crate::format::FormatLevel;
 use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, Role, StoreId};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode, Signer};
@@ -23,6 +25,8 @@ pub struct ClusterRecord {
     pub skipped_time: Vec<Range<ClusterTime>>,
     /// The settings of the cluster.
     pub settings: ClusterSettings,
+    /// The formats that the cluster uses.
+    pub level: FormatLevel,
 }
 
 /// The record of a storage node that has registered.
@@ -47,6 +51,8 @@ pub struct NodeRecord {
     pub mode: NodeMode,
     /// Where the node is.
     pub location: Location,
+    /// The program of the node's latest process start.
+    pub build: Build,
 }
 
 /// The result of a request, which is kept for retries.

@@ -203,7 +203,7 @@ versions! {
     BucketInfo: 1;
     ChangeRecord: 2;
     ChargeRecord: 1;
-    ClusterRecord: 1;
+    ClusterRecord: 2;
     ClusterTime: 1;
     CommitNumber: 1;
     Counters: 4;
@@ -220,7 +220,7 @@ versions! {
     LogPosition: 1;
     MultipartId: 1;
     MultipartRecord: 1;
-    NodeRecord: 1;
+    NodeRecord: 2;
     OldVersion: 2;
     PartInfo: 1;
     Quota: 1;
@@ -236,6 +236,5 @@ versions! {
     TrashRecord: 2;
     TreeUsage: 1;
     UploadRecord: 2;
-    UserRecord: 2;
     u64: 1;
 }

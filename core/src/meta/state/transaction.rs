@@ -14,6 +14,8 @@ pub struct Transaction<'v> {
     pub state: StateOverlay<'v>,
     /// The counters with the changes of this transaction.
     pub counters: Counters,
+    /// True if the cluster was initialised before this transaction.
+    pub is_initialised: bool,
     /// Who has asked for the changes, and when.
     pub request: RequestOrigin,
     /// The changes of usage that are not in `state` yet.
@@ -43,8 +45,12 @@ impl<'v> Transaction<'v> {
     /// Starts a transaction on the metadata state.
     pub fn open(view: &'v dyn StateReader) -> Result<Transaction<'v>, StateError> {
         let stored: Counters = COUNTERS.get(view, ())?.unwrap_or_default();
+        let level = CLUSTER.get(view, ())?.map(|cluster| cluster.level);
+        let mut state = StateOverlay::new(view);
+        state.level = level.unwrap_or_default();
         Ok(Transaction {
-            state: StateOverlay::new(view),
+            state,
+            is_initialised: level.is_some(),
             counters: stored.clone(),
             request: RequestOrigin::default(),
             usage: UsageChanges::default(),

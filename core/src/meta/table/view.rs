@@ -3,6 +3,7 @@
 //! The map is a key-value store in production and a `BTreeMap` in tests.
 
 use super::StateError;
+use crate::format::FormatLevel;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -29,13 +30,15 @@ pub trait StateReader {
 pub struct StateOverlay<'v> {
     base: &'v dyn StateReader,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The level in whose formats records are written. A transaction sets it to that of the cluster.
+    pub(in crate::meta) level: FormatLevel,
 }
 
 impl<'v> StateOverlay<'v> {
     /// Creates an overlay over `base` that has no changes yet.
     #[must_use]
     pub fn new(base: &'v dyn StateReader) -> StateOverlay<'v> {
-        StateOverlay { base, changes: BTreeMap::new() }
+        StateOverlay { base, changes: BTreeMap::new(), level: FormatLevel::FIRST }
     }
 
     /// Adds changes that were made to this state.

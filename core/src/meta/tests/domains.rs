@@ -8,7 +8,9 @@ use crate::wire::membership::InventoryRecord;
 fn join(machine: &mut Machine, node: u64, host: &str) {
     let (boot, store) = (BootId(machine.log.len() as u128), StoreId(node.into()));
     let (address, location) = (([10, 0, 0, 1], 7000).into(), Location { host: host.to_owned(), ..Location::default() });
-    machine.apply(RegisterNode { node: NodeId(node), boot, store, address, location }).unwrap();
+    machine
+        .apply(RegisterNode { node: NodeId(node), boot, store, address, location, build: Default::default() })
+        .unwrap();
 }
 
 /// Returns a cluster whose storage nodes 1, 2 and so on are on these hosts.

@@ -9,15 +9,20 @@ use crate::wire::metadata::{ChangeSettings, Decision, NodeMode, SetNodeMode};
 fn a_cluster_is_initialised_once() {
     let mut machine = Machine::with_nodes(1);
     let settings = ClusterSettings { replication: 1, ..ClusterSettings::default() };
-    let again =
-        |cluster| Initialise { cluster: ClusterId(cluster), settings: settings.clone(), secret: TokenSecret([2; 32]) };
+    let again = |cluster| Initialise {
+        level: Default::default(),
+        cluster: ClusterId(cluster),
+        settings: settings.clone(),
+        secret: TokenSecret([2; 32]),
+    };
     let before = machine.state.pairs.clone();
     assert_eq!(machine.apply(again(1)), Ok(()));
     assert_eq!(machine.apply(again(2)), Err(Refusal::WrongCluster));
     assert_eq!(machine.state.pairs, before);
     assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), ClusterSettings::default())));
     let contradiction = ClusterSettings { replication: 0, ..settings };
-    let command = Initialise { cluster: ClusterId(1), settings: contradiction, secret: SECRET };
+    let command =
+        Initialise { level: Default::default(), cluster: ClusterId(1), settings: contradiction, secret: SECRET };
     let key = SettingKey::Replication;
     let invalid = InvalidSettings::OutOfBounds { key, value: 0 };
     assert_eq!(Machine { user: ADMIN, ..Machine::default() }.apply(command), Err(Refusal::Settings(invalid)));

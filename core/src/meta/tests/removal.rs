@@ -89,7 +89,7 @@ fn each_entry_drops_some_expired_outcomes() {
     assert_eq!(kept(&machine), 2);
     machine.state.touched.set(0);
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(Tick) }).unwrap();
-    assert_eq!(machine.state.touched.get(), 1, "only the counters are read if nothing has expired");
+    assert_eq!(machine.state.touched.get(), 2, "only the counters and the level are read if nothing has expired");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Backups of the metadata, which the leader sends in pages, and the end of a recovery.
 
+use crate::format::FormatLevel;
 use crate::id::History;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,8 @@ pub struct BackupPosition {
     pub next: u64,
     /// The index after the last log entry of the backup.
     pub end: u64,
+    /// The format level of the cluster after that entry.
+    pub level: FormatLevel,
 }
 
 /// One part of a backup. The bytes of all parts together are the backup file.
@@ -39,4 +42,11 @@ pub struct BackupPage {
 pub struct DiscardUnknown {
     /// The current history. The request is refused if there has been another recovery since.
     pub history: History,
+}
+
+/// Asks the leader for a snapshot of the metadata that includes a log entry. The reply is true once it has one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeSnapshot {
+    /// The index of the log entry.
+    pub index: u64,
 }

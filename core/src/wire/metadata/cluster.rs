@@ -3,6 +3,7 @@
 use super::{Health, NodeMode};
 use crate::build::Build;
 use crate::capacity::UsableSpace;
+use crate::format::FormatLevel;
 use crate::health::Problem;
 use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
 use crate::liveness::{HealthChange, Unreachable};
@@ -163,6 +164,8 @@ pub struct StorageNodeInfo {
     pub incarnation: Incarnation,
     /// The id of the node's data directory.
     pub store: StoreId,
+    /// The program of the node's latest process start.
+    pub build: Build,
     /// The health of the node, such as alive or dead.
     pub health: Health,
     /// What an operator has decided about the node.
@@ -222,8 +225,6 @@ pub struct StorageLoad {
     pub disk_errors: u64,
     /// The transfers that the node has completed since its start.
     pub traffic: Traffic,
-    /// The version and the commit of the node's program.
-    pub build: Build,
 }
 
 /// Requests the latest health changes of a storage node. Changes before the election of the current leader are not
@@ -254,6 +255,8 @@ pub struct ClusterSummary {
     pub cluster: ClusterId,
     /// The history of the metadata, which changes with each recovery.
     pub history: History,
+    /// The formats that the cluster uses.
+    pub level: FormatLevel,
     /// Everything that is wrong with the cluster, worst first.
     pub problems: Vec<Problem>,
     /// The leader of the metadata cluster.

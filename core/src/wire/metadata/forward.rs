@@ -1,5 +1,6 @@
 //! Requests of clients that another metadata node forwards to the leader.
 
+use crate::build::Build;
 use crate::id::{KeyId, Role};
 use crate::wire::{self, Request};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ pub struct ServeForwarded {
     pub role: Role,
     /// The key in the client's certificate.
     pub key: KeyId,
+    /// The program of the client.
+    pub build: Build,
     /// The request of the client.
     pub request: ForwardRequest,
 }

@@ -12,7 +12,7 @@ use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::id::{Epoch, StoreId};
 use dfs_fuzz::Input;
 use dfs_transport::world::World;
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 
 const OWNER: Owner = Owner { store: StoreId(1), mark: 2 };
 const RECORDS: usize = 3;
@@ -56,10 +56,32 @@ fn chunk_records_survive_fuzzing() {
         }
         disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
 
-        let found = inspect::records(&*disk).unwrap();
+        let found = match inspect::records(&*disk) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => return false,
+            found => found.unwrap(),
+        };
         let whole = found.iter().filter_map(StoredRecord::whole).count();
         let recovered = recover(&scope, &disk, index, OWNER, ReportOutbox::default());
-        assert!(recovered.is_ok(), "no record can keep a store from starting");
+        assert!(recovered.is_ok(), "no record of a known version can keep a store from starting");
         whole == RECORDS
     });
+}
+
+#[test]
+fn a_record_of_an_unknown_version_keeps_the_store_from_starting_and_is_not_changed() {
+    let (machine, world) = (Machine::new(), World::production("test"));
+    let Place { scope, disk, index, .. } = machine.place(&world);
+    Identity { owner: OWNER, membership: None }.save(&*disk).unwrap();
+    let (key, layout) = (RecordKey { chunk: chunk(0), epoch: Epoch(1) }, Layout::of(100));
+    let position = Position { segment: 0, offset: 0 };
+    let mut header = Header { state: State::Live, owner: OWNER, key, layout, position, sequence: 1 }.encode();
+    header[8] += 1;
+    let (content, crc) = header.split_last_chunk_mut().unwrap();
+    *crc = crc32c(content).to_le_bytes();
+    let mut bytes = header.to_vec();
+    bytes.resize(layout.record_length as usize, 7);
+    disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
+
+    assert!(recover(&scope, &disk, index, OWNER, ReportOutbox::default()).is_err());
+    machine.with_file(&segment::path(0), |kept| assert_eq!(kept[..], bytes[..]));
 }

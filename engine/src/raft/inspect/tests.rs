@@ -38,7 +38,7 @@ impl Site {
     }
 
     async fn machine(&self) -> StateMachine {
-        StateMachine::open(&self.world.scope, self.disk(), self.stores.clone()).await.unwrap()
+        StateMachine::open(&self.world.scope, self.disk(), self.stores.clone(), Default::default()).await.unwrap()
     }
 
     fn state(&self) -> Arc<dyn crate::key_value::KeyValue> {
@@ -95,8 +95,12 @@ async fn a_log_is_read_as_it_was_written() {
 async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
     let (one, other) = (Site::new(), Site::new());
     let (mut first, mut second) = (one.machine().await, other.machine().await);
-    let initialise =
-        Initialise { cluster: ClusterId(7), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) };
+    let initialise = Initialise {
+        level: Default::default(),
+        cluster: ClusterId(7),
+        settings: ClusterSettings::default(),
+        secret: TokenSecret([1; 32]),
+    };
     let entries = vec![entry(1, 1, initialise), entry(1, 2, Tick), entry(1, 3, Tick)];
     assert_eq!(applied(&*one.state()).unwrap(), None);
     apply(&mut first, entries.clone()).await;

@@ -75,7 +75,11 @@ impl Record<'_> {
     }
 }
 
-fn put<T: Serialize>(payload: &mut Vec<u8>, kind: u8, value: &T) -> u8 {
+impl codec::Stored for LogHead {
+    const VERSION: u8 = 1;
+}
+
+fn put<T: codec::Stored + Serialize>(payload: &mut Vec<u8>, kind: u8, value: &T) -> u8 {
     payload.extend(codec::encode(value));
     kind
 }

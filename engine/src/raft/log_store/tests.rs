@@ -91,7 +91,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             Arc::new(FjallStores::new(directory.path()))
         };
         let scope = Scope::current().expect("the suite runs in a scope");
-        let machine = StateMachine::open(&scope, disk.clone(), stores.clone()).await.unwrap();
+        let machine = StateMachine::open(&scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
         let log = LogStore::open(&scope, NodeId(0), disk, 7, None).await.unwrap();
         Ok((directory, log, machine))
     }

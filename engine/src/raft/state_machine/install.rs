@@ -1,12 +1,14 @@
 //! Opens the metadata state and replaces it by a snapshot. Manages the files and key-value stores for both.
 
 use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, store};
+use crate::directory_level::DirectoryLevel;
 use crate::disk::Disk;
 use crate::key_value::{KeyValueError, KeyValueStores};
 use crate::raft::codec::CodecError;
 use crate::raft::snapshot::{SnapshotFile, SnapshotWriter};
 use crate::raft::{DIRECTORY, StateView, open_directory};
 use dfs_core::checksum::crc32c;
+use dfs_core::format::{FormatLevel, LevelRange};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
 use std::io::{self, IoSlice};
@@ -42,10 +44,12 @@ impl StateMachine {
         scope: &Scope,
         disk: Arc<dyn Disk>,
         stores: Arc<dyn KeyValueStores>,
+        levels: LevelRange,
     ) -> io::Result<StateMachine> {
         let lane = scope.lane("raft-apply");
         let (scope, own_lane) = (scope.clone(), lane.clone());
         let opening = lane.run(move || -> io::Result<StateMachine> {
+            let level = Arc::new(DirectoryLevel::open(disk.clone(), levels)?);
             open_directory(&*disk)?;
             for name in disk.list(DIRECTORY)? {
                 if name.ends_with(".tmp") {
@@ -69,12 +73,14 @@ impl StateMachine {
             }
             let snapshot = current_snapshot(&*disk)?;
             let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
+            level.raise(summary.level)?;
             let state = Some(Arc::new(state));
             Ok(StateMachine(Arc::new(Shared {
                 scope,
                 lane: own_lane,
                 disk,
                 stores,
+                level,
                 view: Mutex::new(StateView::new(state.clone(), summary.storage_nodes.clone())),
                 state: Mutex::new(state),
                 retired: Mutex::default(),
@@ -95,6 +101,12 @@ impl StateMachine {
         self.0.summary.borrow().applied
     }
 
+    /// Returns the index of the last applied log entry, or zero, and the format level after it.
+    pub(in crate::raft) fn applied_level(&self) -> (u64, FormatLevel) {
+        let summary = self.0.summary.borrow();
+        (summary.applied.unwrap_or(0), summary.level)
+    }
+
     /// Replaces the metadata state by a snapshot. Runs on the thread that applies log entries.
     pub(super) fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         let old = self.current()?;
@@ -108,6 +120,7 @@ impl StateMachine {
         let file = copy.finish()?;
         // The new state is read from the copy, which also checks the copy.
         let (store, summary) = store::fill(&*self.0.stores, &name, Some(&file))?;
+        self.0.level.raise(summary.level)?;
         write_pointer(&*self.0.disk, number)?;
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));

@@ -7,7 +7,7 @@
 use super::{SNAPSHOT, StateMachine};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -23,6 +23,8 @@ pub(super) struct SnapshotRequests {
     check: Notify,
     /// True if a new snapshot is needed even if the present one is intact.
     replace: AtomicBool,
+    /// The index of a log entry that an operator wants in the snapshot.
+    wanted: AtomicU64,
 }
 
 impl StateMachine {
@@ -39,6 +41,20 @@ impl StateMachine {
         self.0.requests.check.notify_one();
     }
 
+    /// Returns true if the snapshot includes the log entry with this index. Otherwise, starts a new one.
+    pub(in crate::raft) fn request_snapshot(&self, index: u64) -> bool {
+        let is_included = self.snapshot_includes(index);
+        if !is_included {
+            self.0.requests.wanted.fetch_max(index.min(self.applied().unwrap_or(0)), Ordering::Relaxed);
+            self.0.requests.check.notify_one();
+        }
+        is_included
+    }
+
+    fn snapshot_includes(&self, index: u64) -> bool {
+        self.current_snapshot().map_or(0, |(last, _)| last) >= index
+    }
+
     /// Checks the snapshot file regularly and on request, and replaces it if it is damaged. Never returns.
     pub(in crate::raft) async fn watch_snapshot(&self) {
         loop {
@@ -47,6 +63,9 @@ impl StateMachine {
             let verified = self.verify_snapshot().await.inspect_err(|error| {
                 tracing::error!(%error, "the metadata snapshot on this node's disk is damaged; writing a new one");
             });
+            if !self.snapshot_includes(self.0.requests.wanted.load(Ordering::Relaxed)) {
+                self.0.requests.replace.store(true, Ordering::Relaxed);
+            }
             if self.0.requests.replace.swap(false, Ordering::Relaxed) || verified.is_err() {
                 let mut builder = self.clone().get_snapshot_builder().await;
                 if let Err(error) = builder.build_snapshot().await {

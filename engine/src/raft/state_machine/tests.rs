@@ -26,9 +26,14 @@ fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
 
 /// Returns the first entry of a cluster, entries that register some nodes, and events that fill more than a page of a snapshot.
 fn entries() -> Vec<LogEntry> {
-    let first =
-        Initialise { cluster: ClusterId(7), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) };
+    let first = Initialise {
+        level: Default::default(),
+        cluster: ClusterId(7),
+        settings: ClusterSettings::default(),
+        secret: TokenSecret([1; 32]),
+    };
     let register = |node: u64| RegisterNode {
+        build: Default::default(),
         location: Default::default(),
         node: NodeId(node),
         boot: BootId(u128::from(node)),
@@ -62,7 +67,7 @@ async fn a_snapshot_survives_a_restart_unless_it_is_damaged() {
     let stores = Arc::new(MemoryStores::default());
     let world = World::production("test");
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), stores.clone());
+    let open = || StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default());
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -88,13 +93,13 @@ async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
     let (leader, member) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let leader_disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(leader.path()).unwrap());
     let leader_stores = Arc::new(FjallStores::new(leader.path()));
-    let mut from = StateMachine::open(&world.scope, leader_disk, leader_stores).await.unwrap();
+    let mut from = StateMachine::open(&world.scope, leader_disk, leader_stores, Default::default()).await.unwrap();
     apply_all(&mut from, entries()).await;
     let snapshot = from.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(member.path()).unwrap());
     let stores = Arc::new(FjallStores::new(member.path()));
-    let mut to = StateMachine::open(&world.scope, disk.clone(), stores.clone()).await.unwrap();
+    let mut to = StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
     apply_all(&mut to, vec![entry(1, Tick)]).await;
     let old = to.view();
     to.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
@@ -108,7 +113,7 @@ async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
     let store = to.close();
     assert_eq!(store.strong_count(), 0);
     drop(to);
-    let to = StateMachine::open(&world.scope, disk, stores).await.unwrap();
+    let to = StateMachine::open(&world.scope, disk, stores, Default::default()).await.unwrap();
     assert_eq!(bytes(&to), installed);
     assert_eq!(to.summary().borrow().applied, Some(2999));
 }
@@ -118,7 +123,8 @@ async fn an_incomplete_snapshot_file_is_detected() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let mut machine = StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default())).await.unwrap();
+    let mut machine =
+        StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default()).await.unwrap();
     apply_all(&mut machine, entries()).await;
     let whole = machine.get_snapshot_builder().await.build_snapshot().await.unwrap().snapshot;
     assert!(whole.verify().is_ok());
@@ -132,7 +138,7 @@ async fn an_incomplete_snapshot_file_is_detected() {
 async fn a_snapshot_is_read_back_before_it_replaces_the_log_or_the_state() {
     let world = World::production("test");
     let (leader, member) = (Machine::new(), Machine::new());
-    let open = |disk| StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()));
+    let open = |disk| StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default());
     let mut from = open(leader.disk()).await.unwrap();
     apply_all(&mut from, entries()).await;
     leader.take_bytes_read();

@@ -46,7 +46,17 @@ async fn the_log_stays_in_proportion_to_the_state() {
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
     let (files, stores) = (disk.clone(), Arc::new(MemoryStores::default()));
     let (seeds, snapshot_entries) = (Vec::new(), SNAPSHOT_ENTRIES);
-    let open = OpenRaft { world: &world, node, address, seeds, peers, disk, stores, snapshot_entries };
+    let open = OpenRaft {
+        world: &world,
+        node,
+        address,
+        seeds,
+        peers,
+        disk,
+        stores,
+        snapshot_entries,
+        levels: Default::default(),
+    };
     let raft = RaftEngine::open(open).await.unwrap();
     raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
     for _ in 0..30 {

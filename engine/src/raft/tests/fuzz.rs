@@ -110,8 +110,8 @@ fn backups_survive_fuzzing() {
         };
         let entries = mutate_and_seal(entry_frames(first, input), input);
         let snapshot_bytes = if input.one_in(10) { input.number() } else { snapshot.len() as u64 };
-        let bytes = [&snapshot[..], &entries, &snapshot_bytes.to_le_bytes(), b"DFS-BKP\n"].concat();
-        backup::verify(file_of(bytes, input)).is_ok()
+        let bytes = [&snapshot[..], &entries, &backup::footer(Default::default(), snapshot_bytes).unwrap()].concat();
+        backup::verify(file_of(bytes, input), Default::default()).is_ok()
     });
 }
 
@@ -122,9 +122,16 @@ fn a_backup_whose_last_index_has_no_successor_is_damaged() {
         let snapshot =
             SnapshotWriter::create(&*Machine::new().disk(), "file", &position, None).unwrap().finish().unwrap();
         let frames = snapshot.read_frames(snapshot.header, usize::MAX).unwrap();
-        let bytes = [&frames[..], &(frames.len() as u64).to_le_bytes(), b"DFS-BKP\n"].concat();
-        assert_eq!(backup::verify(file_of(bytes, &mut Input::new(&[]))).is_ok(), is_valid);
+        let bytes = [&frames[..], &backup::footer(Default::default(), frames.len() as u64).unwrap()].concat();
+        assert_eq!(backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).is_ok(), is_valid);
     }
+}
+
+#[test]
+fn a_backup_of_a_later_level_is_not_taken_for_damaged() {
+    let bytes = backup::footer(dfs_core::format::FormatLevel::TRIAL, 0).unwrap();
+    let refused = backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).unwrap_err();
+    assert!(refused.to_string().ends_with("install a newer release"), "{refused}");
 }
 
 fn request_or_reply<R: Request>(input: &mut Input<'_>) -> bool {

@@ -16,8 +16,18 @@ impl Cluster {
         let (peers, stores) = (endpoint.peers(), Arc::new(stores.clone()));
         let lost = (1..=3).map(NodeId).filter(|other| !self.nodes.contains_key(other)).collect();
         let seeds = self.nodes.values().map(|node| node.address.into()).collect();
-        let recover =
-            RecoverRaft { world: &world, node: NodeId(id), address, seeds, peers, disk, stores, source, lost };
+        let recover = RecoverRaft {
+            world: &world,
+            node: NodeId(id),
+            address,
+            seeds,
+            peers,
+            disk,
+            stores,
+            source,
+            lost,
+            levels: Default::default(),
+        };
         let recovered = world.scope.enter(recover.run()).await;
         world.scope.kill();
         recovered
@@ -113,7 +123,7 @@ async fn an_incomplete_or_damaged_backup_is_refused() {
     cluster.back_up(scratch.path()).await;
     let path = scratch.path().join("backup");
     let whole = std::fs::read(&path).unwrap();
-    let verify = || backup::verify(open_to_read(&path).unwrap());
+    let verify = || backup::verify(open_to_read(&path).unwrap(), Default::default());
     assert!(verify().unwrap().last > 0);
     for length in [0, 10, whole.len() / 2, whole.len() - 1] {
         std::fs::write(&path, &whole[..length]).unwrap();

@@ -19,6 +19,7 @@ impl TestCluster {
 
 fn for_client<R: Request>(request: &R) -> ServeForwarded {
     ServeForwarded {
+        build: Default::default(),
         client: "alice".to_owned(),
         role: Role::Client,
         key: KeyId([7; 16]),

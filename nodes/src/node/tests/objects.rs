@@ -242,6 +242,7 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
         identity: cluster.identity(Role::Metadata, "1"),
         disk: Arc::new(DirectoryDisk::open(&settings.data).unwrap()),
         stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
+        build: Default::default(),
         machine: None,
     };
     crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new()).await.unwrap().unwrap();

@@ -85,7 +85,13 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     assert_eq!(admin.ask(&[&metadata], &key(2).of(RevokeKey { key: stolen })).await, Ok(true));
     assert_eq!(thief.ask(&[&metadata], &ShowTime {}).await, refused(Refusal::Revoked));
     let request = ForwardRequest::new(&ShowTime {});
-    let forwarded = ServeForwarded { client: "alice".to_owned(), role: Role::Admin, key: stolen, request };
+    let forwarded = ServeForwarded {
+        client: "alice".to_owned(),
+        role: Role::Admin,
+        key: stolen,
+        request,
+        build: Default::default(),
+    };
     let follower = Sender::new(&cluster, Role::Metadata, "2");
     assert_eq!(follower.ask(&[&metadata], &forwarded).await, refused(Refusal::Revoked));
     thief.wait_for(Role::Storage, &storage, revoked).await;
@@ -113,6 +119,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     let source: RecoverySource = crate::recovery::find_backup(&data("old.backup")).unwrap();
     let settings = NodeSettings { data: data("recovered"), ..metadata_settings(&cluster, 1, cluster.metadata) };
     let environment = Environment {
+        build: Default::default(),
         world: World::production("recovery"),
         identity: cluster.identity(Role::Metadata, "1"),
         disk: Arc::new(DirectoryDisk::open(&settings.data).unwrap()),

@@ -1,5 +1,6 @@
 //! `meta backup`: writes a backup of all metadata to a local file.
 
+use crate::command::build;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
@@ -10,8 +11,9 @@ use clap::Args;
 use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
+use dfs_transport::world::World;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -39,32 +41,32 @@ impl BackupArgs {
     pub fn run(self) -> Result<(), Failure> {
         run_with_client(
             |world| self.cluster.client(world),
-            async |world, client| {
-                let unwritable = |cause: io::Error| Failure::local_file("write", &self.file, &cause);
-                for _ in 0..TRIES_MAX {
-                    let part = PartFile::create(&self.file, &world.entropy)?;
-                    let file = part.writer_from(0).map_err(unwritable)?;
-                    match write_backup(client, file).await {
-                        Ok(bytes) => {
-                            part.finish().map_err(unwritable)?;
-                            dfs_nodes::check_backup(&self.file)
-                                .map_err(|cause| Failure::local_file("read back", &self.file, &cause))?;
-                            note(format_args!("wrote {} to {}", ByteCount(bytes), self.file.display()));
-                            return Ok(());
-                        }
-                        Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {
-                            sleep(RETRY_PAUSE).await
-                        }
-                        Err(BackupError::Cluster(error)) => return Err(error.into()),
-                        Err(BackupError::File(cause)) => return Err(unwritable(cause)),
-                    }
-                }
-                let text =
-                    "the metadata leader or its snapshot changed again and again during the backup; try again later";
-                Err(Failure::new(Exit::Unavailable, text))
-            },
+            async |world, client| back_up(world, client, &self.file).await,
         )
     }
+}
+
+/// Writes a backup to the file `path`, and reads it back.
+pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
+    let unwritable = |cause: io::Error| Failure::local_file("write", path, &cause);
+    for _ in 0..TRIES_MAX {
+        let part = PartFile::create(path, &world.entropy)?;
+        let file = part.writer_from(0).map_err(unwritable)?;
+        match write_backup(client, file).await {
+            Ok(bytes) => {
+                part.finish().map_err(unwritable)?;
+                dfs_nodes::check_backup(path, build::current().levels)
+                    .map_err(|cause| Failure::local_file("read back", path, &cause))?;
+                note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
+                return Ok(());
+            }
+            Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => sleep(RETRY_PAUSE).await,
+            Err(BackupError::Cluster(error)) => return Err(error.into()),
+            Err(BackupError::File(cause)) => return Err(unwritable(cause)),
+        }
+    }
+    let text = "the metadata leader or its snapshot changed again and again during the backup; try again later";
+    Err(Failure::new(Exit::Unavailable, text))
 }
 
 enum BackupError {

@@ -94,7 +94,10 @@ fn explain(error: RecoveryError) -> Failure {
         }
         RecoveryError::Silent(_) => "if their disks are lost for good, name them with --lost; otherwise start them",
         RecoveryError::Backup => "use another backup",
-        RecoveryError::RestoreInterrupted | RecoveryError::Open(_) | RecoveryError::Storage(_) => return failure,
+        RecoveryError::BackupFormat(_)
+        | RecoveryError::RestoreInterrupted
+        | RecoveryError::Open(_)
+        | RecoveryError::Storage(_) => return failure,
     };
     failure.hint(hint)
 }

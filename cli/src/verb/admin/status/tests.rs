@@ -56,6 +56,7 @@ pub fn summary() -> ClusterSummary {
         slow: true,
     };
     ClusterSummary {
+        level: Default::default(),
         domains: Default::default(),
         cluster: ClusterId(1),
         problems: Vec::new(),

@@ -27,7 +27,7 @@ impl Site {
     async fn open(&self) -> io::Result<StateMachine> {
         let disk = Arc::new(DirectoryDisk::open(self.directory.path()).unwrap());
         let stores = Arc::new(FjallStores::new(&self.directory.path().join("stores")));
-        StateMachine::open(&self.world.scope, disk, stores).await
+        StateMachine::open(&self.world.scope, disk, stores, Default::default()).await
     }
 
     /// Starts the node, applies the rest of the log, and returns the state. If the store fails, the node starts again.
@@ -94,8 +94,12 @@ fn create(index: u64) -> LogEntry {
 async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
     const SNAPSHOT: u64 = 7_900;
     const LAST: u64 = 8_000;
-    let first =
-        Initialise { cluster: ClusterId(7), settings: ClusterSettings::default(), secret: TokenSecret([1; 32]) };
+    let first = Initialise {
+        level: Default::default(),
+        cluster: ClusterId(7),
+        settings: ClusterSettings::default(),
+        secret: TokenSecret([1; 32]),
+    };
     let log = std::iter::once(entry(1, first)).chain((2..=LAST).map(create)).collect();
     let mut site = Site { directory: tempfile::tempdir().unwrap(), world: World::production("test"), log, late: 0 };
     let mut machine = site.open().await.unwrap();
@@ -131,7 +135,7 @@ async fn a_store_that_does_not_open_is_replaced_only_if_it_is_damaged() {
     let directory = tempfile::tempdir().unwrap();
     let (world, stores) = (World::production("test"), MemoryStores::default());
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()));
+    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -151,7 +155,7 @@ async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start(
     let directory = tempfile::tempdir().unwrap();
     let (world, stores) = (World::production("test"), MemoryStores::default());
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()));
+    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick)]).await;
     let store = stores.store("raft-state-0");

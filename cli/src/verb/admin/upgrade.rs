@@ -1,0 +1,133 @@
+//! `upgrade`: shows the builds of the nodes, and raises the format level of the cluster.
+
+use super::meta::backup::back_up;
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, show};
+use crate::view::table::Table;
+use clap::{Args, Subcommand};
+use dfs_client::report::UpgradeReport;
+use dfs_client::{Client, UpgradeStatus};
+use dfs_core::id::NodeName;
+use dfs_transport::world::World;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli upgrade status
+  dfs-cli upgrade finalize
+
+Restart the nodes with the new release, one at a time. The cluster keeps its formats, so you can go back until you finalize.";
+
+const STATUS_EXAMPLES: &str = "\
+Examples:
+  dfs-cli upgrade status
+  dfs-cli upgrade status --json | jq -r '.lacking[]'";
+
+const FINALIZE_EXAMPLES: &str = "\
+Examples:
+  dfs-cli upgrade finalize
+  dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
+
+It first takes a snapshot and a backup of the metadata. Afterwards, nodes of the earlier release no longer start; its clients keep working.";
+
+/// Maximum number of nodes that a list names.
+const NAMES_MAX: usize = 4;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct UpgradeArgs {
+    #[command(subcommand)]
+    verb: UpgradeVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum UpgradeVerb {
+    /// Show the format level of the cluster and the builds of its nodes
+    #[command(after_help = STATUS_EXAMPLES)]
+    Status {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Use the formats of the new release; this cannot be undone
+    #[command(after_help = FINALIZE_EXAMPLES)]
+    Finalize {
+        /// File for the backup of the metadata [default: before-level-N.backup]
+        #[arg(long, value_name = "FILE")]
+        backup: Option<PathBuf>,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+impl UpgradeArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            UpgradeVerb::Status { json, cluster } => run_with_client(
+                |world| cluster.client(world),
+                async |_, client| {
+                    let status = client.admin().upgrade_status().await?;
+                    show(json, || UpgradeReport::from(&status), || screen(&status))
+                },
+            ),
+            UpgradeVerb::Finalize { backup, cluster } => run_with_client(
+                |world| cluster.client(world),
+                async |world, client| finalize(world, client, backup.clone()).await,
+            ),
+        }
+    }
+}
+
+async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Result<(), Failure> {
+    let status = client.admin().upgrade_status().await?;
+    let Some(next) = status.next_level() else {
+        note(format_args!(
+            "nothing to do: the cluster has format level {}, and no node supports a higher one",
+            status.level
+        ));
+        return Ok(());
+    };
+    let lacking = status.lacking();
+    if !lacking.is_empty() {
+        let message = format!("format level {next} is not known to be supported by {}", names(&lacking));
+        return Err(Failure::new(Exit::Refused, message)
+            .hint("start them with the new release, or remove them from the cluster"));
+    }
+    note("taking a snapshot of the metadata");
+    client.admin().take_snapshot().await?;
+    back_up(world, client, &backup.unwrap_or_else(|| format!("before-level-{next}.backup").into())).await?;
+    client.admin().raise_level(next).await?;
+    note(format_args!("the cluster has format level {next}"));
+    Ok(())
+}
+
+fn screen(status: &UpgradeStatus) -> String {
+    let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
+    status.nodes.iter().for_each(|(node, build)| builds.entry(*build).or_default().push(*node));
+    let mut table = Table::new(["VERSION", "SUPPORTS", "NODES"]);
+    for (build, nodes) in builds.iter().rev() {
+        let unknown = || ("no response".to_owned(), "-".to_owned());
+        let (version, levels) = build.map_or_else(unknown, |build| (build.to_string(), build.levels.to_string()));
+        table.row([&version, &levels, &names(nodes)]);
+    }
+    let advice = match (status.next_level(), status.lacking()) {
+        (None, _) => "No node supports a higher one.".to_owned(),
+        (Some(next), lacking) if lacking.is_empty() => {
+            format!("All nodes support level {next}. You can go back until you run: dfs-cli upgrade finalize")
+        }
+        (Some(next), lacking) => format!("Level {next} needs the new release on {}.", names(&lacking)),
+    };
+    format!("{table}\nThe cluster has format level {}.\n{advice}\n", status.level)
+}
+
+/// Lists the first few nodes, and counts the others.
+pub fn names(nodes: &[NodeName]) -> String {
+    let listed = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
+    if nodes.len() > NAMES_MAX { format!("{listed} and {} more", nodes.len() - NAMES_MAX) } else { listed }
+}

@@ -1,0 +1,124 @@
+//! Format levels, which let two releases run in one cluster. See ADR 0047.
+//!
+//! A cluster has one level, and writes and sends only what that level has. A build supports a range of levels. An operator
+//! raises the level when all nodes support it, and it never falls. HDFS finalizes its upgrades in the same way.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The number of a set of commands, records and settings. Each level has everything of the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FormatLevel(pub u16);
+
+impl FormatLevel {
+    /// The level of the first release.
+    pub const FIRST: FormatLevel = FormatLevel(1);
+    /// The highest level that programs of this source tree support.
+    pub const NEWEST: FormatLevel = FormatLevel::FIRST;
+    /// The level of an imagined next release, with which tests prove that formats can grow. No released program supports it.
+    /// It has a command, a field and a setting: see [`SetNote`](crate::model::SetNote).
+    pub const TRIAL: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + 1);
+}
+
+impl Default for FormatLevel {
+    fn default() -> FormatLevel {
+        FormatLevel::FIRST
+    }
+}
+
+impl fmt::Display for FormatLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The levels that a build supports. The default is those of this source tree. It is shown as `level 1` or `levels 1 to 2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LevelRange {
+    /// The lowest level.
+    pub oldest: FormatLevel,
+    /// The highest level.
+    pub newest: FormatLevel,
+}
+
+impl LevelRange {
+    /// The levels of the imagined next release. See [`FormatLevel::TRIAL`].
+    pub const WITH_TRIAL: LevelRange = LevelRange { oldest: FormatLevel::NEWEST, newest: FormatLevel::TRIAL };
+
+    /// Checks that a node of this build can run at `level`.
+    ///
+    /// # Errors
+    /// The level is not in the range.
+    pub fn check(self, level: FormatLevel) -> Result<(), UnsupportedLevel> {
+        if (self.oldest..=self.newest).contains(&level) {
+            Ok(())
+        } else {
+            Err(UnsupportedLevel { level, supported: self })
+        }
+    }
+
+    /// Checks that this build can read data of `level`. It reads all lower levels.
+    ///
+    /// # Errors
+    /// The level is above the range.
+    pub fn check_readable(self, level: FormatLevel) -> Result<(), UnsupportedLevel> {
+        self.check(level.max(self.oldest))
+    }
+
+    /// Returns true if both ranges have a level in common.
+    #[must_use]
+    pub fn overlaps(self, other: LevelRange) -> bool {
+        self.oldest <= other.newest && other.oldest <= self.newest
+    }
+}
+
+impl Default for LevelRange {
+    fn default() -> LevelRange {
+        LevelRange { oldest: FormatLevel::FIRST, newest: FormatLevel::NEWEST }
+    }
+}
+
+impl fmt::Display for LevelRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LevelRange { oldest, newest } = self;
+        if oldest == newest { write!(f, "level {oldest}") } else { write!(f, "levels {oldest} to {newest}") }
+    }
+}
+
+/// Error: a cluster, a data directory or a backup has a level that a build does not support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("it has format level {level}, and this build supports {supported}; {}", self.fix())]
+pub struct UnsupportedLevel {
+    /// The level that is needed.
+    pub level: FormatLevel,
+    /// The levels of the build.
+    pub supported: LevelRange,
+}
+
+impl UnsupportedLevel {
+    /// Returns what an operator has to do.
+    #[must_use]
+    pub fn fix(&self) -> &'static str {
+        match self.level > self.supported.newest {
+            true => "install a newer release",
+            false => "install an earlier release, and run `dfs-cli upgrade finalize` with it first",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_runs_at_its_levels_and_also_reads_lower_ones() {
+        let range = LevelRange { oldest: FormatLevel(2), newest: FormatLevel(3) };
+        let levels = [1, 2, 3, 4].map(FormatLevel);
+        assert_eq!(levels.map(|level| range.check(level).is_ok()), [false, true, true, false]);
+        assert_eq!(levels.map(|level| range.check_readable(level).is_ok()), [true, true, true, false]);
+        let only = |level| LevelRange { oldest: level, newest: level };
+        assert_eq!(levels.map(|level| range.overlaps(only(level))), [false, true, true, false]);
+        let text = range.check(FormatLevel(4)).unwrap_err().to_string();
+        assert_eq!(text, "it has format level 4, and this build supports levels 2 to 3; install a newer release");
+    }
+}

@@ -1,0 +1,41 @@
+//! The format level of the cluster. Nothing in `meta` knows the levels of the build that runs it.
+
+use super::query;
+use crate::build::Build;
+use crate::format::FormatLevel;
+use crate::id::NodeName;
+use crate::meta::record::ClusterRecord;
+use crate::meta::state::{CLUSTER, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{NodeMode, RaiseLevel};
+use crate::refusal::Refusal;
+
+/// Returns the format level of the cluster. It is the first one until the cluster is initialised.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn format_level(view: &dyn StateReader) -> Result<FormatLevel, StateError> {
+    Ok(CLUSTER.get(view, ())?.map(|cluster| cluster.level).unwrap_or_default())
+}
+
+/// Checks that a node with this build can run at `level`.
+///
+/// # Errors
+/// [`Refusal::LevelUnsupported`].
+pub fn check_build(node: NodeName, build: Build, level: FormatLevel) -> Result<(), Refusal> {
+    build.levels.check(level).map_err(|unsupported| Refusal::LevelUnsupported { node, unsupported })
+}
+
+/// Raises the level if the last build of every storage node supports it. The leader has asked the metadata nodes.
+pub fn raise(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
+    let (cluster, level) = (tx.cluster()?, command.level);
+    if level <= cluster.level {
+        return Ok(false);
+    }
+    for node in query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed) {
+        check_build(NodeName::storage(node.node), node.build, level)?;
+    }
+    tx.state.level = level;
+    tx.put(CLUSTER, (), &ClusterRecord { level, ..cluster });
+    Ok(true)
+}

@@ -1,0 +1,59 @@
+//! Commands, records and settings follow the format level of the cluster.
+
+use super::*;
+use crate::build::Build;
+use crate::format::{FormatLevel, LevelRange};
+use crate::id::NodeName;
+use crate::meta::state::{CLUSTER, USERS};
+use crate::model::{AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote};
+use crate::settings::{SettingChange, SettingKey};
+
+const RAISE: RaiseLevel = RaiseLevel { level: FormatLevel::TRIAL };
+
+/// Restarts a storage node with a build of these levels.
+fn restart(machine: &mut Machine, node: u64, boot: u128, levels: LevelRange) -> Result<Incarnation, Refusal> {
+    let (address, build) = (SocketAddr::from(([10, 0, 0, 1], 7000)), Build { levels, ..Build::default() });
+    let (boot, store, location) = (BootId(boot), StoreId(node.into()), Default::default());
+    machine.apply(RegisterNode { node: NodeId(node), boot, store, address, location, build })
+}
+
+fn lacking<T>(node: u64) -> Result<T, Refusal> {
+    let unsupported = LevelRange::default().check(FormatLevel::TRIAL).unwrap_err();
+    Err(Refusal::LevelUnsupported { node: NodeName::storage(NodeId(node)), unsupported })
+}
+
+#[test]
+fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
+    let mut machine = Machine::with_nodes(4);
+    for node in 1..=3 {
+        assert_eq!(machine.once(RAISE), lacking(node));
+        restart(&mut machine, node, 10, LevelRange::WITH_TRIAL).unwrap();
+    }
+    assert_eq!((machine.once(RAISE), format_level(&machine.state).unwrap()), (lacking(4), FormatLevel::NEWEST));
+    machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
+    assert_eq!([machine.once(RAISE), machine.once(RAISE)], [Ok(true), Ok(false)]);
+    assert_eq!(machine.once(RaiseLevel { level: FormatLevel::FIRST }), Ok(false));
+    assert_eq!(format_level(&machine.state).unwrap(), FormatLevel::TRIAL);
+    assert_eq!(restart(&mut machine, 1, 11, LevelRange::default()), lacking(1));
+}
+
+#[test]
+fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
+    let mut machine = Machine::with_nodes(0);
+    let user = || "alice".to_owned();
+    let row = |machine: &Machine| machine.state.pairs[&USERS.encode(&user())].clone();
+    let settings = |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
+    let limit = ChangeSettings { changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }] };
+    let too_low = Refusal::LevelTooLow { needed: FormatLevel::TRIAL, level: FormatLevel::NEWEST };
+    machine.once(AddUser { name: user(), home: None }).unwrap();
+    machine.once(SetBucketLimit { user: user(), buckets: 7 }).unwrap();
+    assert_eq!(machine.once(SetNote { user: user(), note: 9 }), Err(too_low.clone()));
+    assert_eq!(machine.once(limit.clone()), Err(too_low));
+    assert_eq!((row(&machine), settings(&machine)), (vec![2, 0, 7], SettingKey::TrialNoteMax as usize));
+
+    machine.once(RAISE).unwrap();
+    assert_eq!(row(&machine), [2, 0, 7], "no record is converted");
+    machine.once(limit).unwrap();
+    assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
+    assert_eq!((row(&machine), settings(&machine)), (vec![3, 0, 7, 50], SettingKey::TrialNoteMax as usize + 1));
+}

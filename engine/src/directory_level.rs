@@ -1,0 +1,133 @@
+//! The file `FORMAT`, which has the format level of a data directory.
+//!
+//! A node stores a level here before it writes anything of that level. A build that is too old therefore ends before it changes
+//! the directory. A directory without the file has the first level. The file is one line of text, which ends with a CRC32C.
+
+use crate::disk::{Disk, try_read};
+use dfs_core::checksum::crc32c;
+use dfs_core::format::{FormatLevel, LevelRange, UnsupportedLevel};
+use dfs_transport::lock::Mutex;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+const PATH: &str = "FORMAT";
+const UNFINISHED: &str = "FORMAT.new";
+
+/// The format level of a data directory.
+pub struct DirectoryLevel {
+    disk: Arc<dyn Disk>,
+    supported: LevelRange,
+    stored: AtomicU16,
+    /// Held while the file is replaced. This waits for the disk, so only worker threads take it.
+    replacing: Mutex<()>,
+}
+
+impl DirectoryLevel {
+    /// Reads the level for a build that supports these levels. Changes nothing. Blocks the thread.
+    ///
+    /// # Errors
+    /// The errors of the disk, and an [`UnsupportedLevel`] as [`io::ErrorKind::Unsupported`].
+    pub fn open(disk: Arc<dyn Disk>, supported: LevelRange) -> io::Result<DirectoryLevel> {
+        let level = read(&*disk)?;
+        supported.check_readable(level).map_err(into_io)?;
+        Ok(DirectoryLevel { disk, supported, stored: AtomicU16::new(level.0), replacing: Mutex::default() })
+    }
+
+    /// Returns the level that is stored. Does not block.
+    pub fn get(&self) -> FormatLevel {
+        FormatLevel(self.stored.load(Ordering::Acquire))
+    }
+
+    /// Returns the levels of this build.
+    pub fn supported(&self) -> LevelRange {
+        self.supported
+    }
+
+    /// Stores `level` atomically and durably, if it is higher than the stored one. Only then it blocks the thread.
+    ///
+    /// # Errors
+    /// Those of [`DirectoryLevel::open`].
+    pub fn raise(&self, level: FormatLevel) -> io::Result<()> {
+        if level <= self.get() {
+            return Ok(());
+        }
+        self.supported.check_readable(level).map_err(into_io)?;
+        let _replacing = self.replacing.lock();
+        let level = level.max(self.get());
+        let file = self.disk.open(UNFINISHED, true)?;
+        file.set_length(0)?;
+        file.write_at(0, &[IoSlice::new(encode(level).as_bytes())])?;
+        file.sync_data()?;
+        self.disk.rename(UNFINISHED, PATH)?;
+        self.disk.sync_directory("")?;
+        self.stored.store(level.0, Ordering::Release);
+        tracing::info!(%level, "the data directory has a new format level");
+        Ok(())
+    }
+}
+
+pub(crate) fn into_io(unsupported: UnsupportedLevel) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, unsupported)
+}
+
+/// Returns the cause of an error, if it is a level that this build does not support.
+#[must_use]
+pub fn unsupported_level(error: &io::Error) -> Option<UnsupportedLevel> {
+    error.get_ref()?.downcast_ref().copied()
+}
+
+fn encode(level: FormatLevel) -> String {
+    format!("level {level} {:08x}\n", crc32c(&level.0.to_le_bytes()))
+}
+
+fn decode(bytes: &[u8]) -> Option<FormatLevel> {
+    let text = str::from_utf8(bytes).ok()?;
+    Some(FormatLevel(text.split(' ').nth(1)?.parse().ok()?)).filter(|level| encode(*level) == text)
+}
+
+/// A damaged file does not stop a node: the cluster tells it the level again, and refuses it if its build is too old.
+fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
+    let file = match disk.open(PATH, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FormatLevel::FIRST),
+        file => file?,
+    };
+    let mut bytes = [0; 64];
+    let level = try_read(&*file, 0, &mut bytes)?.and_then(|length| decode(&bytes[..length]));
+    if level.is_none() {
+        tracing::warn!(path = PATH, "the file with the format level is damaged, and will be written again");
+    }
+    Ok(level.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::directory::DirectoryDisk;
+
+    #[test]
+    fn a_directory_opens_with_an_older_build_until_its_level_is_raised() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
+        let open = |levels| DirectoryLevel::open(disk.clone(), levels);
+        let too_old = LevelRange::default().check(FormatLevel::TRIAL).err();
+        let refused = open(LevelRange::default()).unwrap().raise(FormatLevel::TRIAL).unwrap_err();
+        assert_eq!(unsupported_level(&refused), too_old);
+        assert_eq!(open(LevelRange::default()).unwrap().get(), FormatLevel::FIRST);
+        let level = open(LevelRange::WITH_TRIAL).unwrap();
+        level.raise(FormatLevel::TRIAL).unwrap();
+        level.raise(FormatLevel::FIRST).unwrap();
+        assert_eq!(open(LevelRange::WITH_TRIAL).unwrap().get(), FormatLevel::TRIAL);
+        assert_eq!(unsupported_level(&open(LevelRange::default()).err().unwrap()), too_old);
+    }
+
+    #[test]
+    fn damage_never_gives_another_level() {
+        let bytes = encode(FormatLevel(2)).into_bytes();
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!((decode(&damaged), decode(&bytes[..bit / 8])), (None, None));
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! `dfs-cli` of an imagined next release, which supports one more format level.
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    dfs_cli::main_of_next_release()
+}

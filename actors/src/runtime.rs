@@ -1,7 +1,8 @@
-//! What every node runs: the supervisor, the listener, and the metrics.
+//! What every node runs: the supervisor, the listener, the metrics, and the renewal of its certificate.
 
 pub mod listener;
 pub mod meter;
 pub mod metrics_endpoint;
+pub mod renewal_actor;
 pub mod seat;
 pub mod supervisor;

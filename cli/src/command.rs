@@ -2,7 +2,7 @@
 
 pub mod bandwidth;
 pub mod build;
-mod client_failure;
+pub mod client_failure;
 pub mod cluster_name;
 pub mod command_line;
 pub mod confirmation;
@@ -15,5 +15,6 @@ pub mod location;
 pub mod many_files;
 pub mod name_argument;
 pub mod operands;
+pub mod own_client_file;
 pub mod remote_path;
 pub mod runtime;

@@ -16,6 +16,9 @@ use crate::verb::admin::df::SpaceReport;
 use crate::verb::admin::why::report::WhyReport;
 use crate::verb::file::stat::directory::DirectoryStatReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
+use crate::verb::machine::disks::DiskReport;
+use crate::verb::machine::doctor::Finding;
+use crate::verb::machine::invite::InvitationReport;
 use crate::verb::s3::bucket::BucketReport;
 use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
@@ -124,6 +127,9 @@ fn sections() -> Vec<Section> {
             "One line per event. Its field `type` says what has happened, and determines the other fields.",
         ),
         Section::new("locks").prints::<SessionReport>("One line per session."),
+        Section::new("invite list").prints::<InvitationReport>("One line per invitation."),
+        Section::new("disks list").prints::<DiskReport>("One line per node of the machine."),
+        Section::new("doctor").prints::<Finding>("One line per check."),
         Section::new("whoami").prints::<WhoamiReport>("One object."),
         Section::new("users add, users issue").prints::<IssuedClientFile>("One object."),
         Section::new("users list").prints::<UserReport>("One line per user."),

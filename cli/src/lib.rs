@@ -12,6 +12,7 @@ mod dashboard;
 mod json_manual;
 mod lab;
 mod local;
+mod machine;
 mod s3;
 mod verb;
 mod view;

@@ -4,8 +4,9 @@ pub mod access;
 pub mod admin;
 pub mod completions;
 pub mod file;
+pub mod machine;
 mod man;
-mod node;
+pub mod node;
 pub mod s3;
 
 use crate::command::failure::Failure;
@@ -17,6 +18,7 @@ use file::{
     abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
     sync, umount, undelete, upload, verify,
 };
+use machine::{disks, doctor, init, invite, join, leave, serve};
 use node::{certs, run};
 
 #[derive(Debug, Subcommand)]
@@ -104,11 +106,11 @@ pub enum Verb {
     Top(top::TopArgs),
     /// Show the cluster in a web browser
     Dashboard(dashboard::DashboardArgs),
-    /// Move all data off a storage node
+    /// Move all data off a storage node, host or zone
     Drain(nodes::mode::DrainArgs),
     /// Wait until data is spread evenly over nodes and zones
     Rebalance(rebalance::RebalanceArgs),
-    /// Let a storage node be away for a while without repair
+    /// Let a node, host or zone be away without repair
     Maintenance(nodes::mode::MaintenanceArgs),
     /// Add, remove, back up and recover metadata nodes
     Meta(meta::MetaArgs),
@@ -118,13 +120,27 @@ pub enum Verb {
     Settings(settings::SettingsArgs),
     /// Measure the performance of a cluster
     Bench(bench::BenchArgs),
+    /// Create a cluster, with this machine as its first
+    Init(init::InitArgs),
+    /// Let a machine or user join; list and revoke invitations
+    Invite(invite::InviteArgs),
+    /// Join a cluster with an invitation
+    Join(join::JoinArgs),
+    /// Run the nodes of this machine
+    Serve(serve::ServeArgs),
+    /// List, add, replace and remove the disks of this machine
+    Disks(disks::DisksArgs),
+    /// Move all data off this machine, and leave the cluster
+    Leave(leave::LeaveArgs),
+    /// Check this machine and its way to the cluster
+    Doctor(doctor::DoctorArgs),
     /// Run a local cluster, and name clusters
     Cluster(cluster::ClusterVerbArgs),
     /// Inject faults into a local cluster, and measure its recovery
     Chaos(chaos::ChaosArgs),
     /// Run one node of a cluster, or an S3 gateway
     Node(Box<run::NodeArgs>),
-    /// Create and show certificates
+    /// Show, renew and revoke certificates
     Certs(certs::CertsArgs),
     /// Watch a local cluster survive the failure of two nodes
     Demo(demo::DemoArgs),
@@ -184,6 +200,13 @@ impl Verb {
             Verb::Meta(arguments) => arguments.run(),
             Verb::Settings(arguments) => arguments.run(),
             Verb::Bench(arguments) => arguments.run(),
+            Verb::Init(arguments) => arguments.run(),
+            Verb::Invite(arguments) => arguments.run(),
+            Verb::Join(arguments) => arguments.run(),
+            Verb::Serve(arguments) => arguments.run(),
+            Verb::Disks(arguments) => arguments.run(),
+            Verb::Leave(arguments) => arguments.run(),
+            Verb::Doctor(arguments) => arguments.run(),
             Verb::Cluster(arguments) => arguments.run(),
             Verb::Chaos(arguments) => arguments.run(),
             Verb::Node(arguments) => arguments.run(),

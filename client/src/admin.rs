@@ -32,6 +32,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long [`Admin::path_mtu`] waits for larger datagrams.
+const MTU_SEARCH: Duration = Duration::from_secs(2);
+
 /// All metadata nodes and storage nodes of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNodes {
@@ -63,6 +66,30 @@ impl Admin {
     /// leader.
     pub async fn who_leads(&self) -> Result<Leadership, ClientError> {
         self.0.leader.who_leads().await
+    }
+
+    /// Asks the leader for the members of the metadata cluster. Another node may not know the latest changes.
+    pub async fn members(&self) -> Result<Vec<NodeAddress>, ClientError> {
+        let page = self.0.leader.ask(&ListNodes { after: None }, Subject::Cluster).await?;
+        let members: Vec<NodeAddress> = page.metadata.iter().map(|member| member.address).collect();
+        self.0.leader.set_members(members.clone());
+        Ok(members)
+    }
+
+    /// Finds the size of the largest datagram that reaches a node, in bytes of UDP payload. Takes two seconds, unless `expected` gets through.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn path_mtu(&self, address: SocketAddr, role: Role, expected: u16) -> Result<u16, CallError> {
+        let (to, end) = (Destination { address, role, node: None }, Instant::now() + MTU_SEARCH);
+        loop {
+            self.0.peers.call(&to, ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + MTU_SEARCH).await?;
+            let found = self.0.peers.largest_datagram_to(&to).unwrap_or(0);
+            if found >= expected || Instant::now() >= end {
+                return Ok(found);
+            }
+            tokio::time::sleep(MTU_SEARCH / 100).await;
+        }
     }
 
     /// Asks the node at `address` to describe itself. Tries once and waits at most half a second.

@@ -6,10 +6,11 @@ use crate::access::{Grants, Users};
 use crate::access_key::AccessKeys;
 use crate::admin::Admin;
 use crate::bucket::Buckets;
-use crate::cluster::ClusterFile;
+use crate::cluster::{ClusterFile, ClusterFileStore};
 use crate::context::ClientContext;
 use crate::download::{self, DownloadRequest, FileReader, FileSnapshot};
 use crate::error::ClientError;
+use crate::joining::Joining;
 use crate::object::Objects;
 use crate::session::Sessions;
 use crate::settings::ClientSettings;
@@ -69,7 +70,7 @@ impl Client {
     pub fn from_file(world: &World, cluster: &Path, settings: ClientSettings) -> Result<Client, ClientError> {
         let file = ClusterFile::find(cluster)?;
         let settings = ClientSettings { cluster: settings.cluster.or(file.cluster), ..settings };
-        Client::new(world, file.identity()?, file.addresses, settings)
+        Client::bind(world, file.identity()?, file.addresses.clone(), settings, Some(file.store()))
     }
 
     /// Creates a client without a cluster file. `world` provides the clock, randomness and sockets; `seeds` are
@@ -83,7 +84,16 @@ impl Client {
         seeds: impl IntoIterator<Item: Into<HostAddress>>,
         settings: ClientSettings,
     ) -> Result<Client, ClientError> {
-        let seeds: Vec<HostAddress> = seeds.into_iter().map(Into::into).collect();
+        Client::bind(world, identity, seeds.into_iter().map(Into::into).collect(), settings, None)
+    }
+
+    fn bind(
+        world: &World,
+        identity: Identity,
+        seeds: Vec<HostAddress>,
+        settings: ClientSettings,
+        file: Option<ClusterFileStore>,
+    ) -> Result<Client, ClientError> {
         let first = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
             let usual = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
@@ -97,7 +107,7 @@ impl Client {
             // An IPv6 socket can also send to IPv4 addresses.
             (None, _) => bind(any_v6).or_else(|_| bind(any_v4)),
         }?;
-        Ok(Client::with_context(ClientContext::new(world, endpoint, seeds, settings)))
+        Ok(Client::with_context(ClientContext::new(world, endpoint, seeds, settings, file)))
     }
 
     fn with_context(context: ClientContext) -> Client {
@@ -123,6 +133,12 @@ impl Client {
     #[must_use]
     pub fn admin(&self) -> &Admin {
         &self.admin
+    }
+
+    /// Returns the operations on invitations, hosts and certificates.
+    #[must_use]
+    pub fn joining(&self) -> Joining<'_> {
+        Joining(&self.context)
     }
 
     /// Returns the operations on sessions and their locks.
@@ -368,8 +384,11 @@ impl Client {
         self.context.peers.largest_datagram()
     }
 
-    /// Closes all connections and notifies the nodes. Operations in progress fail.
+    /// Closes all connections and notifies the nodes. Operations in progress fail. A certificate that is due is renewed first.
     pub async fn close(&self) {
+        if let Some(upkeep) = &self.context.upkeep {
+            upkeep.finish().await;
+        }
         self.context.endpoint.close().await;
     }
 }

@@ -12,14 +12,19 @@
 //! In place of a path, a value can be the PEM text itself. A *client file*, which `dfs-cli users add` writes, has only such
 //! values. It also has `cluster`, the id of the cluster, so that it is not used with another cluster of the same authority.
 //!
+//! In a cluster that signs certificates, the client writes renewed ones and the addresses of new metadata nodes into the file.
+//!
 //! One address of a running metadata node is enough: the client finds the leader and the other nodes by itself.
 //!
 //! Deliberately absent: environment variables. A program that reads the path of the cluster file from a variable passes
 //! that path to the client.
 
 use dfs_core::id::ClusterId;
+use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
-use dfs_transport::identity::{Identity, IdentityError, IdentityPart, check_private};
+use dfs_transport::identity::{
+    Identity, IdentityError, IdentityPart, IdentityStore, StoreError, check_private, replace_file,
+};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -140,23 +145,44 @@ impl ClusterFile {
     /// # Errors
     /// The cluster file does not exist or is not valid.
     pub fn find(path: &Path) -> Result<ClusterFile, ClusterFileError> {
-        let file = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
-        let text = std::fs::read_to_string(&file).map_err(|cause| match cause.kind() {
-            io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
-            _ => ClusterFileError::Unreadable { path: file.clone(), cause },
-        })?;
-        let mut found: ClusterFile = toml::from_str(&text)
-            .map_err(|cause| ClusterFileError::Malformed { path: file.clone(), cause: Box::new(cause) })?;
-        if found.addresses.is_empty() {
-            return Err(ClusterFileError::NoAddresses { path: file });
-        }
-        let directory = file.parent().unwrap_or(Path::new(""));
+        let (mut found, _) = ClusterFile::parse(path)?;
+        let directory = found.path.parent().unwrap_or(Path::new(""));
         for pem in [&mut found.ca, &mut found.certificate, &mut found.key] {
             if let Pem::File(path) = pem {
                 *path = directory.join(&*path);
             }
         }
-        Ok(ClusterFile { path: file, ..found })
+        Ok(found)
+    }
+
+    /// Changes a cluster file atomically. The comments at its beginning stay.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn update(path: &Path, change: impl FnOnce(&mut ClusterFile)) -> Result<(), StoreError> {
+        let (old, text) = ClusterFile::parse(path)?;
+        let mut new = old.clone();
+        change(&mut new);
+        if new != old {
+            let comments: String = text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
+            replace_file(&old.path, &(comments + &toml::to_string(&new)?))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the values of a file as they are written, and its text.
+    fn parse(path: &Path) -> Result<(ClusterFile, String), ClusterFileError> {
+        let file = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
+        let text = std::fs::read_to_string(&file).map_err(|cause| match cause.kind() {
+            io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
+            _ => ClusterFileError::Unreadable { path: file.clone(), cause },
+        })?;
+        let found: ClusterFile = toml::from_str(&text)
+            .map_err(|cause| ClusterFileError::Malformed { path: file.clone(), cause: Box::new(cause) })?;
+        if found.addresses.is_empty() {
+            return Err(ClusterFileError::NoAddresses { path: file });
+        }
+        Ok((ClusterFile { path: file, ..found }, text))
     }
 
     /// Loads the certificates and the private key. A client with this identity reads the file again regularly.
@@ -164,9 +190,14 @@ impl ClusterFile {
     /// # Errors
     /// A certificate or the private key is missing or invalid.
     pub fn identity(&self) -> Result<Identity, IdentityError> {
+        Ok(self.read_identity()?.with_store(self.store()))
+    }
+
+    /// Returns the file as the place for renewed certificates.
+    #[must_use]
+    pub fn store(&self) -> ClusterFileStore {
         // The process may change its working directory.
-        let path = std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone());
-        Ok(self.read_identity()?.with_loader(move || Ok(ClusterFile::find(&path)?.read_identity()?)))
+        ClusterFileStore(std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()))
     }
 
     fn read_identity(&self) -> Result<Identity, IdentityError> {
@@ -176,6 +207,35 @@ impl ClusterFile {
         let (ca, certificate) =
             (self.ca.read(IdentityPart::Authority)?, self.certificate.read(IdentityPart::Certificate)?);
         Identity::from_pem(&ca, &certificate, &self.key.read(IdentityPart::Key)?)
+    }
+}
+
+/// A cluster file that a client keeps up to date.
+#[derive(Clone, Debug)]
+pub struct ClusterFileStore(PathBuf);
+
+impl ClusterFileStore {
+    /// Replaces the IP addresses in the file by those of the present metadata nodes. Host names stay.
+    pub(crate) fn save_members(&self, members: &[NodeAddress]) -> Result<(), StoreError> {
+        ClusterFile::update(&self.0, |file| {
+            file.addresses.retain(|address| matches!(address, HostAddress::Name { .. }));
+            file.addresses.extend(members.iter().map(|member| HostAddress::Ip(member.address)));
+        })
+    }
+}
+
+impl IdentityStore for ClusterFileStore {
+    fn load(&self) -> Result<Identity, StoreError> {
+        Ok(ClusterFile::find(&self.0)?.read_identity()?)
+    }
+
+    fn save(&self, certificate_pem: &str) -> Result<(), StoreError> {
+        match ClusterFile::find(&self.0)?.certificate {
+            Pem::File(path) => Ok(replace_file(&path, certificate_pem)?),
+            Pem::Text(_) => {
+                ClusterFile::update(&self.0, |file| file.certificate = Pem::Text(certificate_pem.to_owned()))
+            }
+        }
     }
 }
 

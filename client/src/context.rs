@@ -1,11 +1,13 @@
 //! What all operations of a client share: its connections, and what it knows about the nodes.
 
+use crate::cluster::ClusterFileStore;
 use crate::error::{ClientError, Subject};
 use crate::flow::TransferWindow;
 use crate::hedging::HedgePolicy;
 use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
+use crate::upkeep::Upkeep;
 use dfs_core::id::{OperationId, RequestId};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey, Signer};
@@ -32,6 +34,7 @@ pub(crate) struct ClientContext {
     pub(crate) sending: Arc<TransferWindow>,
     pub(crate) receiving: Arc<TransferWindow>,
     pub(crate) endpoint: Endpoint,
+    pub(crate) upkeep: Option<Arc<Upkeep>>,
 }
 
 impl ClientContext {
@@ -40,8 +43,10 @@ impl ClientContext {
         endpoint: Endpoint,
         seeds: Vec<HostAddress>,
         settings: ClientSettings,
+        file: Option<ClusterFileStore>,
     ) -> ClientContext {
         ClientContext {
+            upkeep: Upkeep::start(&endpoint, &seeds, file).map(Arc::new),
             leader: LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone()),
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),

@@ -7,6 +7,7 @@ use crate::source::SourceChanged;
 use dfs_core::id::{ChunkId, InodeId, NodeId, NodeName};
 use dfs_core::limit::STANDSTILL_ENDS_CONNECTIONS_MS;
 use dfs_core::maintenance::MaintenanceRisk;
+use dfs_core::model::JoinRefusal;
 use dfs_core::name::{FileName, InvalidName};
 use dfs_core::quorum::DomainShortage;
 use dfs_core::range::BeyondEnd;
@@ -236,6 +237,12 @@ impl ClientError {
                 ErrorKind::Quota
             }
             ClientError::Refused(Refusal::DisksFull { .. }) => ErrorKind::Storage,
+            ClientError::Refused(Refusal::Join(JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation)) => {
+                ErrorKind::NotFound
+            }
+            ClientError::Refused(Refusal::Join(JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked)) => {
+                ErrorKind::Denied
+            }
             ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds

@@ -113,6 +113,16 @@ impl LeaderClient {
         Ok(time)
     }
 
+    /// Replaces the list of known metadata nodes.
+    pub(crate) fn set_members(&self, members: Vec<dfs_core::wire::NodeAddress>) {
+        self.leader.set_members(members);
+    }
+
+    /// Returns the addresses of metadata nodes from the configuration.
+    pub(crate) fn seeds(&self) -> &[HostAddress] {
+        self.leader.seeds()
+    }
+
     /// Asks any one metadata node which node is the leader.
     pub(crate) async fn who_leads(&self) -> Result<Leadership, ClientError> {
         let began = self.scope.stopwatch();

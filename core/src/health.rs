@@ -11,7 +11,7 @@ use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, MemberFault, MetadataNodeInfo, StorageLoad};
+use crate::wire::metadata::{ClusterSummary, IssuerInfo, MemberFault, MetadataNodeInfo, StorageLoad};
 use serde::{Deserialize, Serialize};
 
 /// How soon a problem needs an operator. Later variants are worse.
@@ -75,7 +75,21 @@ pub enum Problem {
     FewHosts(u64),
     /// The setting `write_domains_max` has this value, which weakens acknowledgements.
     WriteDomainsLowered(u64),
+    /// The cluster has fewer than [`MACHINES_MIN`] metadata nodes or hosts with storage nodes.
+    Incomplete {
+        /// Number of metadata nodes.
+        metadata_nodes: u64,
+        /// Number of hosts with storage nodes.
+        storage_hosts: u64,
+    },
+    /// This metadata node was removed, and knows a key with which certificates of the cluster can be signed.
+    IssuerExposed(NodeId),
+    /// A recovery has lost the key with which the cluster signs certificates.
+    IssuerLost,
 }
+
+/// With this many metadata nodes and hosts with storage nodes, a cluster works without any one machine.
+pub const MACHINES_MIN: u64 = 3;
 
 impl Problem {
     /// Returns the problems that live storage nodes report about their disks. Each names at most [`TROUBLED_NODES_MAX`] nodes.
@@ -123,18 +137,37 @@ impl Problem {
             Problem::UploadsRefused(_) => ("uploads_refused", Severity::Critical),
             Problem::FewHosts(_) => ("few_hosts", Severity::Notice),
             Problem::WriteDomainsLowered(_) => ("write_domains_lowered", Severity::Warning),
+            Problem::Incomplete { .. } => ("incomplete", Severity::Notice),
+            Problem::IssuerExposed(_) => ("issuer_exposed", Severity::Warning),
+            Problem::IssuerLost => ("issuer_lost", Severity::Warning),
         }
     }
 }
 
-/// Returns the problems of acknowledgements. `registered` has the numbers of zones, racks and hosts of all storage nodes, and
+/// Returns the problems of a cluster that machines join by invitation. Other clusters have no `issuers`.
+pub fn joining_problems(
+    issuers: &[IssuerInfo],
+    can_sign: bool,
+    metadata_nodes: u64,
+    storage_hosts: u64,
+) -> Vec<Problem> {
+    let is_incomplete = metadata_nodes.min(storage_hosts) < MACHINES_MIN;
+    let problems = [
+        is_incomplete.then_some(Problem::Incomplete { metadata_nodes, storage_hosts }),
+        issuers.iter().find_map(|issuer| issuer.known_to).map(Problem::IssuerExposed),
+        (!can_sign).then_some(Problem::IssuerLost),
+    ];
+    problems.into_iter().flatten().filter(|_| !issuers.is_empty()).collect()
+}
+
+/// Returns the problems of acknowledgements, which need `quorum` by default. `hosts` is the number of hosts of all storage nodes, and
 /// `candidates` are the nodes that accept chunks now.
 pub fn write_problems(
     settings: &ClusterSettings,
-    registered: [usize; 3],
+    quorum: WriteQuorum,
+    hosts: usize,
     candidates: &[PlacementCandidate],
 ) -> impl Iterator<Item = Problem> + use<> {
-    let (quorum, hosts) = (WriteQuorum::new(settings.replication, registered, settings), registered[2]);
     let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
     let problems = [
         placement::check(candidates, quorum).err().map(Problem::UploadsRefused),

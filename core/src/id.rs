@@ -328,16 +328,21 @@ pub enum Role {
     Admin,
     /// An S3 gateway. It has no rights of its own: each of its requests names the access key of a user.
     Gateway,
+    /// A machine with nodes. It can see the state of the cluster, add disks, and retire its own nodes.
+    Host,
+    /// The holder of an invitation, or anybody who connects only to renew a certificate.
+    Joiner,
 }
 
 impl Role {
     /// All roles, in the order of their encoding in messages.
-    pub const ALL: [Role; 5] = [Role::Metadata, Role::Storage, Role::Client, Role::Admin, Role::Gateway];
+    pub const ALL: [Role; 7] =
+        [Role::Metadata, Role::Storage, Role::Client, Role::Admin, Role::Gateway, Role::Host, Role::Joiner];
 
     /// Returns true for the roles that use the cluster, and false for those of its nodes.
     #[must_use]
     pub fn is_client(self) -> bool {
-        matches!(self, Role::Client | Role::Admin | Role::Gateway)
+        !matches!(self, Role::Metadata | Role::Storage)
     }
 
     /// Returns the role as written in certificates and settings, such as `storage`.
@@ -349,6 +354,8 @@ impl Role {
             Role::Client => "client",
             Role::Admin => "admin",
             Role::Gateway => "gateway",
+            Role::Host => "host",
+            Role::Joiner => "joiner",
         }
     }
 }
@@ -408,7 +415,7 @@ impl FromStr for NodeName {
             let (role, id) = text.split_once('-')?;
             let name = NodeName { role: role.parse().ok()?, id: id.parse().ok()? };
             // Refuses `metadata-01` and `metadata-+1`, so that each node has only one name.
-            let is_node = !matches!(name.role, Role::Client | Role::Admin);
+            let is_node = matches!(name.role, Role::Metadata | Role::Storage | Role::Gateway);
             (is_node && name.id.0 > 0 && name.to_string() == text).then_some(name)
         };
         let expected = "a name such as metadata-1 or storage-2";

@@ -3,8 +3,10 @@
 //! These values are part of the protocol or of a storage format. The values that an operator can change are in
 //! [`crate::settings`].
 
+mod joining;
 mod object;
 
+pub use joining::*;
 pub use object::*;
 
 use crate::backoff::Backoff;

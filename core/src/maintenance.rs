@@ -6,6 +6,7 @@
 use crate::id::NodeId;
 use crate::location::Domains;
 use crate::quorum::{DomainShortage, WriteQuorum};
+use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::unit::count;
 use crate::wire::metadata::{ChunkTotals, Health, NodeMode, StorageNodeInfo};
@@ -71,4 +72,19 @@ impl fmt::Display for MaintenanceRisk {
             }
         }
     }
+}
+
+/// Checks that the storage nodes in `others` are enough when the rest gets the `mode` draining or removed.
+///
+/// # Errors
+/// [`Refusal::NodeNeeded`], [`Refusal::DomainNeeded`].
+pub fn check_left(replication: u8, quorum: WriteQuorum, others: &[Domains], mode: NodeMode) -> Result<(), Refusal> {
+    if others.len() < usize::from(replication) {
+        return Err(Refusal::NodeNeeded { replication, left: u32::try_from(others.len()).unwrap_or(u32::MAX) });
+    }
+    // A drain would stop uploads, and bring the copies closer together than an acknowledgement allows.
+    quorum
+        .shortage(others)
+        .filter(|_| mode == NodeMode::Draining)
+        .map_or(Ok(()), |shortage| Err(Refusal::DomainNeeded(shortage)))
 }

@@ -21,7 +21,7 @@
 //! that were deleted in its range, so the cost of an entry would depend on earlier ones. Therefore directories count
 //! their entries, and the first key of each queue is remembered. Exceptions are short ranges: the extents that a commit
 //! changes, the links of one file, the users of one blob, the files of one session, the removals of one name, the versions
-//! of one object, and the parts of one multipart upload.
+//! of one object, the parts of one multipart upload, and the invitations.
 //!
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
@@ -55,6 +55,9 @@ pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
+pub use cluster::host::{Enrol, Enrolment, host_of, nodes_of_host};
+pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
+pub use cluster::issuer::{RecordHolder, holders, is_replaced, issuers, renewable_holder, signing_issuer};
 pub use cluster::membership::{Initialise, RegisterNode};
 pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret};
 pub use cluster::request::{RecordRequest, was_executed};

@@ -10,7 +10,7 @@ use crate::encoding;
 use crate::format::{FormatLevel, UnsupportedLevel};
 use crate::id::{Epoch, NodeId, NodeName};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
-use crate::model::{BucketRefusal, QuotaExcess, Right};
+use crate::model::{BucketRefusal, JoinRefusal, QuotaExcess, Right};
 use crate::name::NameBytes;
 use crate::quorum::DomainShortage;
 use crate::range::FileSpan;
@@ -384,6 +384,9 @@ pub enum Refusal {
         /// The level of the cluster.
         level: FormatLevel,
     },
+    /// A rule of invitations, hosts or certificates forbids the request.
+    #[error(transparent)]
+    Join(#[from] JoinRefusal),
     /// A newer build has sent a refusal that this one does not know.
     #[error("{text}")]
     Unknown {

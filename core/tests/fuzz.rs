@@ -49,6 +49,8 @@ const CALLS: &[Call] = calls! {
     FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,
     Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
     ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
+    Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
+    ListHolders, Once<RemoveHost>,
 };
 
 /// The messages that are on a stream between a request and its reply, or in place of the reply.

@@ -35,6 +35,7 @@ use dfs_engine::raft::{self, InitialiseError, OpenRaft, RaftEngine, RaftOpenErro
 use dfs_engine::report_outbox::ReportOutbox;
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::{BindError, Endpoint, EndpointSettings};
+use dfs_transport::renewal::Renewer;
 use dfs_transport::world::{Killed, World};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -137,6 +138,9 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let address = settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), listening.port()));
     let opening =
         Opening { world: &world, endpoint: &endpoint, address, level, node: settings.node, disk: disk.clone() };
+    let (RoleSettings::Metadata { metadata: seeds, .. } | RoleSettings::Storage { metadata: seeds, .. }) =
+        &settings.role;
+    let renewer = Renewer::new(&endpoint, seeds.clone()).map(Arc::new);
     let role = match settings.role {
         RoleSettings::Metadata { metadata, snapshot_entries } => {
             opening.metadata(stores.clone(), metadata, snapshot_entries).await?
@@ -151,6 +155,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         world,
         endpoint,
         address,
+        renewer,
         machine,
         started: Instant::now(),
         disk,
@@ -167,10 +172,7 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
 
 /// Returns true if the data directory has no files of a node with this role.
 async fn is_empty(world: &World, role: Role, disk: Arc<dyn Disk>) -> Result<bool, StartError> {
-    let directory = match role {
-        Role::Metadata => raft::DIRECTORY,
-        Role::Storage | Role::Client | Role::Admin | Role::Gateway => chunk_store::DIRECTORY,
-    };
+    let directory = if role == Role::Metadata { raft::DIRECTORY } else { chunk_store::DIRECTORY };
     match world.scope.blocking(move || disk.list(directory)).await? {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         listed => Ok(listed.map(|_| false)?),
@@ -320,6 +322,12 @@ impl Node {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.parts.address
+    }
+
+    /// Returns true if a storage node has registered, or a metadata node knows the leader.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.parts.is_ready()
     }
 
     /// Returns the current metrics of the node in Prometheus' text format.

@@ -14,6 +14,7 @@ use dfs_core::wire::metadata::{NodeDescription, NodeWork, RequestCount};
 use dfs_engine::disk::metered::MeteredDisk;
 use dfs_engine::key_value::metered::MeteredStores;
 use dfs_transport::endpoint::Endpoint;
+use dfs_transport::renewal::Renewer;
 use dfs_transport::world::World;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub struct NodeParts {
     pub endpoint: Endpoint,
     /// The address that other nodes and clients use for this node.
     pub address: SocketAddr,
+    /// Absent if the node's certificates come from an authority outside the cluster.
+    pub renewer: Option<Arc<Renewer>>,
     /// What only a node on a real machine has, such as the TCP socket for Prometheus. `None` for a simulated node.
     pub machine: Option<Machine>,
     pub started: Instant,
@@ -48,6 +51,13 @@ pub enum RoleParts {
 }
 
 impl NodeParts {
+    pub fn is_ready(&self) -> bool {
+        match &self.role {
+            RoleParts::Metadata(namespace) => namespace.raft.leadership().leader.is_some(),
+            RoleParts::Storage(heartbeat, _) => heartbeat.ready.load(Ordering::Relaxed),
+        }
+    }
+
     /// Returns the node's role, number, software version and current state.
     pub fn describe(&self) -> NodeDescription {
         let identity = self.endpoint.identity();
@@ -64,12 +74,10 @@ impl NodeParts {
             role: identity.role,
             cluster: self.endpoint.cluster(),
             certificate_expires: self.endpoint.certificate_expires(),
+            issuer: self.endpoint.credentials().issuer(),
             node: identity.node().unwrap_or_default(),
             build: self.endpoint.build(),
-            ready: match &self.role {
-                RoleParts::Metadata(namespace) => namespace.raft.leadership().leader.is_some(),
-                RoleParts::Storage(heartbeat, _) => heartbeat.ready.load(Ordering::Relaxed),
-            },
+            ready: self.is_ready(),
             votes: match &self.role {
                 RoleParts::Metadata(namespace) => Some(namespace.raft.has_vote()),
                 RoleParts::Storage(..) => None,

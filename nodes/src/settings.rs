@@ -277,7 +277,7 @@ impl NodeSettings {
                         snapshot_entries: entries.unwrap_or(SNAPSHOT_ENTRIES_DEFAULT),
                     }
                 }
-                Role::Client | Role::Admin | Role::Gateway => return Err(SettingsError::NotANode),
+                _ => return Err(SettingsError::NotANode),
             },
             node,
             listen: layers.required("listen", Value::parse)?,

@@ -10,6 +10,7 @@ use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
 use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSeat, RenderMetrics};
+use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
 use dfs_actors::runtime::seat::Seat;
 use dfs_actors::runtime::supervisor::{Child, Intensity, Strategy, Tree};
 use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
@@ -30,6 +31,7 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
         RoleParts::Metadata(namespace) => ("metadata", Strategy::RestForOne, metadata(parts, namespace)),
         RoleParts::Storage(heartbeat, backups) => ("storage", Strategy::OneForOne, storage(parts, heartbeat, backups)),
     };
+    children.extend(renewal(parts));
     children.extend(metrics(parts));
     Tree { name, strategy, intensity: INTENSITY, children }
 }
@@ -44,7 +46,8 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 5. `NamespaceActor`: manages files, and asks the `NodeWatcher` which storage nodes to use;
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
 /// 7. `LifecycleActor`: lets objects in buckets expire; no other actor needs it;
-/// 8. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
+/// 8. `RenewalActor`, if the cluster signs certificates;
+/// 9. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
 fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child> {
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
@@ -93,7 +96,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
 /// 4. `ScrubActor`: checks the stored chunks;
 /// 5. `HeartbeatActor`: registers the node with the metadata leader, which then assigns work;
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
-/// 7. `MetricsActor`, if the Prometheus endpoint is on.
+/// 7. `RenewalActor`, if the cluster signs certificates;
+/// 8. `MetricsActor`, if the Prometheus endpoint is on.
 fn storage(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
     let store_seat = Seat::<ChunkStoreMessage>::new();
     let (node, meter) = (heartbeat.node.clone(), parts.meter.clone());
@@ -136,6 +140,12 @@ fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Syn
         };
         (ListenerActor, arguments)
     })
+}
+
+fn renewal(parts: &NodeParts) -> Option<Child> {
+    let raft = if let RoleParts::Metadata(namespace) = &parts.role { Some(namespace.raft.clone()) } else { None };
+    let arguments = RenewalArguments { endpoint: parts.endpoint.clone(), renewer: parts.renewer.clone()?, raft };
+    Some(Child::new("RenewalActor", &Seat::new(), move || (RenewalActor, arguments.clone())))
 }
 
 fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {

@@ -3,7 +3,7 @@
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_transport::world::WallClock;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use tokio::time::Instant;
 
 /// The correct wall time at the start of every simulation: 2026-01-01T00:00:00Z.
@@ -14,12 +14,19 @@ pub const EPOCH: WallTime = WallTime(1_767_225_600_000);
 pub struct SimWallClock {
     start: Instant,
     skew_ms: Arc<AtomicI64>,
+    /// Time that has passed without being simulated. It is no error, so nothing corrects it.
+    skipped_ms: Arc<AtomicU64>,
 }
 
 impl SimWallClock {
     /// Creates a clock without skew, for a simulation that started at `start`.
     pub fn new(start: Instant) -> SimWallClock {
-        SimWallClock { start, skew_ms: Arc::default() }
+        SimWallClock { start, skew_ms: Arc::default(), skipped_ms: Arc::default() }
+    }
+
+    /// Lets this many milliseconds pass at once. The skew stays.
+    pub fn skip_ms(&self, ms: u64) {
+        self.skipped_ms.fetch_add(ms, Ordering::Relaxed);
     }
 
     /// Sets how many milliseconds the clock is ahead (positive) or behind (negative).
@@ -41,7 +48,7 @@ impl SimWallClock {
 impl WallClock for SimWallClock {
     fn now(&self) -> WallTime {
         let right = EPOCH.0.saturating_add(whole_milliseconds(self.start.elapsed()));
-        WallTime(right.saturating_add_signed(self.skew_ms()))
+        WallTime((right + self.skipped_ms.load(Ordering::Relaxed)).saturating_add_signed(self.skew_ms()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A cluster of production nodes on simulated machines, and its users.
 //!
 //! `dfs_nodes::start` starts the nodes as in production; only their environment is simulated. A certificate authority
-//! on a machine of its own issues all certificates and is then switched off.
+//! on a machine of its own issues the first certificates and is then switched off.
 
 mod gateway;
 mod member;
@@ -77,6 +77,8 @@ pub struct Cluster {
     /// The storage nodes, sorted by node id.
     pub storage: Vec<Member>,
     pub gateways: Vec<Rc<Gateway>>,
+    /// The key that has signed the first certificates.
+    pub authority: Rc<Authority>,
 }
 
 impl Cluster {
@@ -94,7 +96,8 @@ impl Cluster {
     ) -> Result<(Cluster, Vec<User>), AnyError> {
         let mut office = world.add_machine("authority");
         let life = office.boot();
-        let authority = Authority::create(&life.world)?;
+        let authority =
+            if shape.has_root { Authority::create_root(&life.world)? } else { Authority::create(&life.world)? };
         let now = life.world.wall_clock.now();
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;
@@ -107,7 +110,7 @@ impl Cluster {
             let settings = settings(role, name.id, machine.socket_address(PORT));
             Ok(Member::new(machine, identity, settings))
         };
-        let ClusterShape { metadata, storage, users, tenants, gateways, snapshot_entries } = shape;
+        let ClusterShape { metadata, storage, users, tenants, gateways, snapshot_entries, .. } = shape;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
         let mut metadata = (1..=metadata).map(|id| member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
         let seeds: Vec<HostAddress> = metadata.iter().map(|member| member.settings.listen.into()).collect();
@@ -134,7 +137,7 @@ impl Cluster {
         };
         let gateways = (1..=gateways).map(gateway).collect::<Result<_, _>>()?;
         office.crash(Crash::Process, || {});
-        Ok((Cluster { metadata, storage, gateways }, users))
+        Ok((Cluster { metadata, storage, gateways, authority: Rc::new(authority) }, users))
     }
 
     /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address

@@ -13,11 +13,12 @@ use crate::inspect::InspectionDepth;
 use crate::mount::{LockedCounters, SharedTree};
 use crate::objects::ObjectUsers;
 use crate::operator;
+use crate::operator::rotate_issuer;
 use crate::random::Random;
 use crate::scenario::alive_tasks;
 use crate::sleeper::Sleeper;
 use crate::story::space;
-use crate::swarm::RunPlan;
+use crate::swarm::{ROUND, RunPlan};
 use crate::tenants::{Pace, Tenants};
 use crate::test_cluster::{RECOVERS, TestCluster};
 use crate::upgrade::Upgrade;
@@ -60,6 +61,8 @@ const ATTACK_PPM: u32 = 10_000;
 /// Probability of a recovery or of a changed mode in a round, if the plan has them, in parts per million.
 const OPERATOR_PPM: u32 = 250_000;
 
+/// Probability that the cluster signs its certificates, and gets a new issuer in each round, in parts per million.
+const ROTATES_PPM: u32 = 400_000;
 /// Probability that a run upgrades the cluster to another build, in parts per million.
 const UPGRADE_PPM: u32 = 400_000;
 
@@ -84,7 +87,9 @@ const GROUP_BYTES: u64 = CHUNK_BYTES as u64 * CHUNKS_PER_GROUP as u64;
 pub async fn play(world: &mut SimWorld) -> Verdict {
     let before = alive_tasks();
     let mut random = world.random("life");
-    let plan = RunPlan::draw(&mut random);
+    let mut plan = RunPlan::draw(&mut random);
+    // A recovery can lose the record of a key, which then needs the root key.
+    plan.shape.has_root = !plan.recovers_metadata && world.random("root").chance(ROTATES_PPM);
     let trace = world.trace().clone();
     trace.record("plan", format_args!("{plan}"));
     world.network().set_default_link(plan.link);
@@ -219,8 +224,11 @@ async fn rounds(
             upgrade.replace_builds(cluster).await?;
         }
         let changed = change_mode(judge, plan, random).await?;
+        let pause = plan.shape.has_root.then(|| random.within(0..=ROUND.as_millis() as u64)).map(Duration::from_millis);
+        let rotation = rotate_issuer(judge, cluster.cluster.authority.clone(), pause);
         tokio::try_join!(
             inject_faults(cluster, judge, plan.round(random)),
+            rotation,
             try_join_all(upgrade.iter_mut().map(Upgrade::try_level))
         )?;
         let healed = Instant::now();

@@ -14,7 +14,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::repair::BalanceState;
 use dfs_core::wire::metadata::NodeMode;
 use dfs_nodes::RecoverySource;
+use dfs_transport::authority::Authority;
 use std::io::IoSlice;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -252,4 +254,15 @@ pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
             return Err(Failure::liveness(MOVES_END, format!("{balance:?}, {totals:?}")).into());
         }
     }
+}
+
+/// Replaces the issuer of the cluster after a `pause`, if one is given. Faults may interrupt that at any step.
+pub async fn rotate_issuer(judge: CheckedUser<'_>, root: Rc<Authority>, pause: Option<Duration>) -> Verdict {
+    let Some(pause) = pause else { return Ok(()) };
+    sleep(pause).await;
+    let issuer = root.new_issuer(judge.user.world())?;
+    let rotated = judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
+    judge.shared.trace.record("operator", format_args!("rotated the issuer: {rotated:?}"));
+    judge.shared.tally.fault("rotate-issuer");
+    Ok(())
 }

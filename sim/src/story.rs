@@ -5,6 +5,7 @@
 //! healthy, and every file and invariant is checked. The number in a story's sentence is that of the promise in
 //! `docs/PROMISES.md`.
 
+mod certificates;
 mod crowds;
 mod disks;
 mod downloads;
@@ -131,6 +132,7 @@ impl Story {
             tenants::all(),
             objects::all(),
             upgrades::all(),
+            certificates::all(),
         ]
         .into_iter()
         .flatten()
@@ -172,6 +174,12 @@ impl Story {
     /// Adds machines for the users who are no administrators.
     fn with_tenants(mut self) -> Story {
         self.shape.tenants = &TENANTS;
+        self
+    }
+
+    /// Makes the authority a root, from which the story gives the cluster an issuer.
+    fn with_root(mut self) -> Story {
+        self.shape.has_root = true;
         self
     }
 

@@ -16,7 +16,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Length of the period in which the faults of a round begin. After each round, all faults are undone.
-const ROUND: Duration = Duration::from_secs(40);
+pub const ROUND: Duration = Duration::from_secs(40);
 
 /// Length of the period in which faults begin, in a round with a burst of faults.
 const BURST: Duration = Duration::from_secs(4);
@@ -97,7 +97,15 @@ impl RunPlan {
         let keeps_holes = random.chance(200_000);
         let changes_modes = random.chance(300_000);
         RunPlan {
-            shape: ClusterShape { metadata, storage, users, tenants: &TENANTS, gateways: GATEWAYS, snapshot_entries },
+            shape: ClusterShape {
+                metadata,
+                storage,
+                users,
+                tenants: &TENANTS,
+                gateways: GATEWAYS,
+                snapshot_entries,
+                has_root: false,
+            },
             link,
             thinking,
             has_reader,

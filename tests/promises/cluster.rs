@@ -315,12 +315,12 @@ pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
 }
 
 /// The right to run a cluster. At most [`CLUSTERS_MAX`] exist at the same time.
-struct ClusterPermit;
+pub struct ClusterPermit;
 
 static RUNNING: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
 
 impl ClusterPermit {
-    fn acquire() -> ClusterPermit {
+    pub fn acquire() -> ClusterPermit {
         let mut running = RUNNING.0.lock();
         RUNNING.1.wait_while(&mut running, |running| *running >= CLUSTERS_MAX);
         *running += 1;

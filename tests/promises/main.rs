@@ -19,6 +19,7 @@ mod health;
 mod heartbeats;
 mod holes;
 mod limits;
+mod machines;
 mod members;
 mod metadata;
 mod metrics;

@@ -1,17 +1,22 @@
-//! A certificate authority for development and small clusters.
+//! The certificate authorities: a single one whose certificates people copy, or a root with an issuer that the cluster keeps.
 //!
 //! Each certificate has one name `dfs://<trust domain>/<role>/<name>`, an Ed25519 key and a limited validity. Nodes can
 //! use their certificates as servers and as clients, clients only as clients.
 //!
 //! The authority stores nothing. The cluster has the list of revoked keys.
 
+mod issuer;
+
+pub use issuer::Issuer;
+
 use crate::identity::{InvalidName, PeerIdentity, TrustDomain, authority_domain, key_id};
+use crate::key::certificates_pem;
 use crate::world::World;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{KeyId, Role};
 use dfs_core::time::WallTime;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ED25519, SanType, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
@@ -39,6 +44,9 @@ pub enum AuthorityError {
     /// The certificate does not belong to an authority with a name of the form `dfs://<trust domain>/ca`.
     #[error("this is not the certificate of an authority with a name of the form dfs://<trust domain>/ca")]
     NotAnAuthority,
+    /// The authority cannot sign issuers.
+    #[error("this is not a recovery key; `dfs-cli init` writes one")]
+    NotARoot,
     /// The name in the certificate is not valid for a node or client.
     #[error(transparent)]
     Name(#[from] InvalidName),
@@ -54,7 +62,7 @@ pub enum AuthorityError {
 pub struct Authority {
     domain: TrustDomain,
     certificate_pem: String,
-    issuer: Issuer<'static, KeyPair>,
+    issuer: rcgen::Issuer<'static, KeyPair>,
 }
 
 /// A new certificate with its private key.
@@ -78,14 +86,17 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError::Creating`] if no key can be generated.
     pub fn create(world: &World) -> Result<Authority, AuthorityError> {
+        Authority::self_signed(world, AUTHORITY_VALIDITY, 0)
+    }
+
+    /// `intermediates` is the number of authorities that may be between this one and a certificate.
+    fn self_signed(world: &World, validity: Duration, intermediates: u8) -> Result<Authority, AuthorityError> {
         let domain = TrustDomain(world.entropy.number());
-        let mut params = params(&format!("dfs://{domain}/ca"), &format!("dfs authority {domain}"))?;
-        set_validity(&mut params, world.wall_clock.now(), AUTHORITY_VALIDITY)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let mut params = authority_params(domain, &format!("dfs authority {domain}"), intermediates)?;
+        set_validity(&mut params, world.wall_clock.now(), validity, CLOCK_TOLERANCE)?;
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(AuthorityError::Creating)?;
-        Ok(Authority { domain, certificate_pem: certificate.pem(), issuer: Issuer::new(params, key) })
+        Ok(Authority { domain, certificate_pem: certificate.pem(), issuer: rcgen::Issuer::new(params, key) })
     }
 
     /// Reads a certificate authority from its certificate and its private key, both as PEM.
@@ -103,14 +114,20 @@ impl Authority {
         if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::NotItsKey);
         }
-        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(AuthorityError::Creating)?;
-        Ok(Authority { domain, certificate_pem: certificate.to_owned(), issuer })
+        let issuer = rcgen::Issuer::from_ca_cert_der(&der, key).map_err(AuthorityError::Creating)?;
+        Ok(Authority { domain, certificate_pem: certificates_pem([&der]), issuer })
     }
 
     /// Returns the certificate of this authority, as PEM.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
+    }
+
+    /// Returns the certificate of this authority in DER.
+    #[must_use]
+    pub fn certificate_der(&self) -> Vec<u8> {
+        certificate_der(&self.certificate_pem).expect("it was read or written before").to_vec()
     }
 
     /// Returns the private key of this authority, as PEM.
@@ -142,18 +159,8 @@ impl Authority {
         validity: Duration,
         now: WallTime,
     ) -> Result<IssuedCertificate, AuthorityError> {
-        let peer = PeerIdentity::new(self.domain, role, name)?;
-        let mut params = params(&peer.uri(), &format!("dfs {peer}"))?;
-        set_validity(&mut params, now, validity)?;
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match role {
-            Role::Metadata | Role::Storage => {
-                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
-            }
-            Role::Client | Role::Admin | Role::Gateway => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        };
+        let mut params = peer_params(&PeerIdentity::new(self.domain, role, name)?)?;
+        set_validity(&mut params, now, validity, CLOCK_TOLERANCE)?;
         let key = new_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
@@ -243,11 +250,36 @@ fn params(uri: &str, common_name: &str) -> Result<CertificateParams, AuthorityEr
     Ok(params)
 }
 
-fn set_validity(params: &mut CertificateParams, now: WallTime, validity: Duration) -> Result<(), AuthorityError> {
+fn authority_params(domain: TrustDomain, name: &str, intermediates: u8) -> Result<CertificateParams, AuthorityError> {
+    let mut params = params(&format!("dfs://{domain}/ca"), name)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+fn peer_params(peer: &PeerIdentity) -> Result<CertificateParams, AuthorityError> {
+    let mut params = params(&peer.uri(), &format!("dfs {peer}"))?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = match peer.role.is_client() {
+        true => vec![ExtendedKeyUsagePurpose::ClientAuth],
+        false => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
+    };
+    Ok(params)
+}
+
+/// Makes a certificate valid from `tolerance` before `now` until `validity` after it.
+fn set_validity(
+    params: &mut CertificateParams,
+    now: WallTime,
+    validity: Duration,
+    tolerance: Duration,
+) -> Result<(), AuthorityError> {
     let now = Duration::from_millis(now.0);
     let end = now.checked_add(validity).filter(|end| end.as_secs() <= LAST_MOMENT_S && validity.as_secs() > 0);
     let epoch = date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + Duration::from_secs(now.saturating_sub(CLOCK_TOLERANCE).as_secs());
+    params.not_before = epoch + Duration::from_secs(now.saturating_sub(tolerance).as_secs());
     params.not_after = epoch + Duration::from_secs(end.ok_or(AuthorityError::Validity)?.as_secs());
     Ok(())
 }

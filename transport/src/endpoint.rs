@@ -31,6 +31,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{ClusterId, ClusterIdentity, Incarnation, KeyId, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
+use dfs_core::wire::NodeAddress;
 use dfs_core::wire::membership::CertifiedSignature;
 use socket::SplittingSocket;
 use std::collections::BTreeSet;
@@ -74,7 +75,7 @@ impl Default for EndpointSettings {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             cluster: None,
             max_udp_payload: 16_000,
-            connections_max: 4096,
+            connections_max: 16_384,
             client_connections_max: 3072,
             handshakes_max: 256,
             request_bytes_max: 64 * 1024 * 1024,
@@ -121,6 +122,8 @@ pub(crate) struct Shared {
     outdated: watch::Sender<bool>,
     /// On a metadata node: the storage nodes whose last hello had a newer history of the metadata.
     newer_storage: Mutex<BTreeSet<NodeId>>,
+    /// The metadata nodes, as far as this endpoint has learned of them.
+    members: Mutex<Vec<NodeAddress>>,
 }
 
 impl Shared {
@@ -196,8 +199,8 @@ impl Endpoint {
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).map_err(failed)?;
         let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
         let mut tasks = vec![world.scope.spawn(validator.clone().close_expired()).owned()];
-        if let Some(loader) = identity.loader() {
-            tasks.push(world.scope.spawn(renewal::follow(world.clone(), identity.clone(), loader)).owned());
+        if let Some(store) = identity.store() {
+            tasks.push(world.scope.spawn(renewal::follow(world.clone(), identity.clone(), store)).owned());
         }
         let shared = Arc::new(Shared {
             quinn,
@@ -213,8 +216,37 @@ impl Endpoint {
             connections: Default::default(),
             outdated: watch::Sender::new(false),
             newer_storage: Mutex::default(),
+            members: Mutex::default(),
         });
         Ok(Endpoint { peers: Peers::new(shared.clone()), shared })
+    }
+
+    /// Opens another socket with the same certificate, whose connections can only renew it.
+    pub(crate) fn for_renewal(&self) -> Result<Endpoint, BindError> {
+        let Shared { world, identity, settings, .. } = &*self.shared;
+        let listen = SocketAddr::new(settings.listen.ip(), 0);
+        let endpoint = Endpoint::bind(world, identity.clone(), EndpointSettings { listen, ..settings.clone() })?;
+        endpoint.shared.hello.lock().only_renews = true;
+        Ok(endpoint)
+    }
+
+    /// Returns the local certificates and key.
+    #[must_use]
+    pub fn credentials(&self) -> &Identity {
+        &self.shared.identity
+    }
+
+    /// Returns the metadata nodes that this endpoint has last learned of.
+    #[must_use]
+    pub fn members(&self) -> Vec<NodeAddress> {
+        self.shared.members.lock().clone()
+    }
+
+    /// Notes the metadata nodes, so that a renewal finds them although the configured ones are gone.
+    pub fn set_members(&self, members: &[NodeAddress]) {
+        if !members.is_empty() {
+            members.clone_into(&mut self.shared.members.lock());
+        }
     }
 
     /// Returns the address and port of the UDP socket.
@@ -253,7 +285,7 @@ impl Endpoint {
     #[must_use]
     pub fn signer(&self, message: &[u8], signature: &CertifiedSignature) -> Option<PeerIdentity> {
         let signer = self.shared.identity.signer(message, signature, self.shared.world.wall_clock.now())?;
-        self.validator().check(&signer.peer, signer.key).ok().map(|()| signer.peer)
+        self.validator().check_certificate(&signer).ok().map(|()| signer.peer)
     }
 
     /// Returns the part of this endpoint that has the revocation list.
@@ -310,7 +342,9 @@ impl Endpoint {
         self.shared.hello.lock().incarnation = Some(incarnation);
     }
 
-    pub(crate) fn world(&self) -> &World {
+    /// Returns the clock, the randomness and the tasks of this endpoint's process.
+    #[must_use]
+    pub fn world(&self) -> &World {
         &self.shared.world
     }
 

@@ -33,6 +33,8 @@ pub(crate) struct Hello {
     pub(crate) features: u64,
     /// What the connection is used for: small messages or bulk data.
     pub(crate) class: ConnectionClass,
+    /// True if the sender only wants to renew its certificate. It is then treated as a [`Role::Joiner`].
+    pub(crate) only_renews: bool,
 }
 
 impl Hello {
@@ -49,6 +51,7 @@ impl Hello {
             incarnation: None,
             features: 0,
             class: ConnectionClass::Control,
+            only_renews: false,
         }
     }
 

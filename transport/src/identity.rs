@@ -6,7 +6,6 @@
 //! Certificates contain no DNS names or addresses, so a node keeps its identity when its address changes.
 
 use crate::lock::Mutex;
-use crate::renewal::IdentityLoader;
 use crate::tls;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{KeyId, NodeId, Role};
@@ -18,15 +17,21 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use std::borrow::Cow;
-use std::error::Error;
 use std::fmt;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 
+mod issued;
 mod signature;
+mod store;
+
+pub(crate) use issued::is_recovery_root;
+pub use issued::public_key;
+pub use store::{IdentityStore, StoreError, replace_file};
 
 /// The maximum length of a client's name, in characters.
 pub const CLIENT_NAME_MAX: usize = PRINCIPAL_NAME_BYTES_MAX;
@@ -98,7 +103,7 @@ impl PeerIdentity {
                 // Ids are compared both as text and as numbers, so each id has only one valid spelling.
                 name.parse::<NodeId>().ok().filter(|id| id.to_string() == name).ok_or(InvalidName::Node)?;
             }
-            Role::Client | Role::Admin | Role::Gateway => {
+            Role::Client | Role::Admin | Role::Gateway | Role::Host | Role::Joiner => {
                 if !Principal::is_name(name) {
                     return Err(InvalidName::Client);
                 }
@@ -110,17 +115,14 @@ impl PeerIdentity {
     /// Returns the id of a metadata or storage node, or `None` for a client.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
-        match self.role {
-            Role::Metadata | Role::Storage => self.name.parse().ok(),
-            Role::Client | Role::Admin | Role::Gateway => None,
-        }
+        if self.role.is_client() { None } else { self.name.parse().ok() }
     }
 
-    /// Returns the name under which a client or gateway gets tokens and permits. No user can have that of a gateway.
+    /// Returns the name under which a client or gateway gets tokens and permits. No user can have that of another role.
     #[must_use]
     pub fn client_name(&self) -> Cow<'_, str> {
         match self.role {
-            Role::Gateway => format!("{}/{}", self.role, self.name).into(),
+            Role::Gateway | Role::Host | Role::Joiner => format!("{}/{}", self.role, self.name).into(),
             _ => self.name.as_str().into(),
         }
     }
@@ -170,6 +172,8 @@ pub struct PeerCertificate {
     pub key: KeyId,
     /// When the certificate or an intermediate one expires.
     pub expires: WallTime,
+    /// The keys of all intermediate certificates that the peer has sent.
+    pub issuers: Vec<KeyId>,
 }
 
 impl PeerCertificate {
@@ -177,7 +181,8 @@ impl PeerCertificate {
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<PeerCertificate> {
         let own = chain.first()?;
         let expires = chain.chunks(1).map(last_expiry).min()?;
-        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires })
+        let issuers = chain[1..].iter().map(key_id).collect::<Option<_>>()?;
+        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires, issuers })
     }
 }
 
@@ -285,42 +290,15 @@ struct Inner {
     roots: Arc<RootCertStore>,
     /// The certificate and key that new connections use.
     certified: Mutex<(Arc<CertifiedKey>, PeerCertificate)>,
-    loader: OnceLock<IdentityLoader>,
+    /// True if a peer has refused that certificate because its issuer is revoked.
+    is_superseded: watch::Sender<bool>,
+    store: OnceLock<Arc<dyn IdentityStore>>,
+    authorities: Vec<CertificateDer<'static>>,
     authority_expires: WallTime,
     key: PrivateKeyDer<'static>,
 }
 
 impl Identity {
-    /// Reads the authority's certificate, the local certificate and the local private key from PEM files. An
-    /// endpoint with this identity reads them again regularly, and uses a renewed certificate.
-    ///
-    /// # Errors
-    /// [`IdentityError`] says which file cannot be used, and why.
-    pub fn load(authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
-        let read = |[authority, certificate, key]: [&Path; 3]| {
-            Identity::from_pem(
-                &IdentityPart::Authority.read(authority)?,
-                &IdentityPart::Certificate.read(certificate)?,
-                &IdentityPart::Key.read(key)?,
-            )
-        };
-        let paths = [authority, certificate, key];
-        // The process may change its working directory.
-        let absolute = paths.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
-        Ok(read(paths)?.with_loader(move || Ok(read(absolute.each_ref().map(PathBuf::as_path))?)))
-    }
-
-    /// Makes endpoints with this identity call `load` regularly, and use the certificate that it returns if that is a renewed
-    /// one. `load` may block. An identity keeps its first loader.
-    #[must_use]
-    pub fn with_loader(
-        self,
-        load: impl Fn() -> Result<Identity, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
-    ) -> Identity {
-        self.0.loader.get_or_init(|| Arc::new(load));
-        self
-    }
-
     /// Reads the authority's certificate, the local certificate and the local private key from PEM texts.
     ///
     /// # Errors
@@ -330,15 +308,30 @@ impl Identity {
         let chain = certificates(IdentityPart::Certificate, certificate)?;
         let key =
             PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
+        let identity = Identity::from_der(authorities, chain, key)?;
+        let own = identity.peer().domain;
+        match identity.0.authorities.iter().filter_map(authority_domain).find(|domain| *domain != own) {
+            Some(authority) => Err(IdentityError::OtherAuthority { certificate: own, authority }),
+            None => Ok(identity),
+        }
+    }
+
+    /// Creates an identity without checking that `authority` issued the certificate.
+    #[cfg(test)]
+    pub(crate) fn from_pem_unchecked(authority: &str, certificate: &str, key: &str) -> Identity {
+        let authorities = certificates(IdentityPart::Authority, authority).unwrap();
+        let chain = certificates(IdentityPart::Certificate, certificate).unwrap();
+        Identity::from_der(authorities, chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap()
+    }
+
+    fn from_der(
+        authorities: Vec<CertificateDer<'static>>,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Identity, IdentityError> {
         let own = PeerCertificate::of_chain(&chain).ok_or(IdentityError::Unnamed)?;
-        let peer = own.peer.clone();
         let mut roots = RootCertStore::empty();
         for certificate in &authorities {
-            if let Some(domain) = authority_domain(certificate)
-                && domain != peer.domain
-            {
-                return Err(IdentityError::OtherAuthority { certificate: peer.domain, authority: domain });
-            }
             roots.add(certificate.clone()).map_err(|_| IdentityError::Malformed(IdentityPart::Authority))?;
         }
         let certified =
@@ -347,34 +340,15 @@ impl Identity {
                 _ => IdentityError::UnusableKey,
             })?;
         Ok(Identity(Arc::new(Inner {
-            peer,
+            peer: own.peer.clone(),
             roots: Arc::new(roots),
             certified: Mutex::new((Arc::new(certified), own)),
-            loader: OnceLock::new(),
+            is_superseded: watch::Sender::new(false),
+            store: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
+            authorities,
             key,
         })))
-    }
-
-    /// Creates an identity without checking that `authority` issued the certificate.
-    #[cfg(test)]
-    pub(crate) fn from_pem_unchecked(authority: &str, certificate: &str, key: &str) -> Identity {
-        let authorities = certificates(IdentityPart::Authority, authority).unwrap();
-        let chain = certificates(IdentityPart::Certificate, certificate).unwrap();
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-        let own = PeerCertificate::of_chain(&chain).unwrap();
-        let peer = own.peer.clone();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities.clone());
-        let certified = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider()).unwrap();
-        Identity(Arc::new(Inner {
-            peer,
-            roots: Arc::new(roots),
-            certified: Mutex::new((Arc::new(certified), own)),
-            loader: OnceLock::new(),
-            authority_expires: last_expiry(&authorities),
-            key,
-        }))
     }
 
     /// Returns the role and name in the local certificate.
@@ -415,6 +389,7 @@ impl Identity {
         }
         let new = renewed.0.certified.lock().clone();
         *self.0.certified.lock() = new;
+        self.0.is_superseded.send_replace(false);
         Ok(true)
     }
 
@@ -424,10 +399,6 @@ impl Identity {
 
     pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
         self.0.certified.lock().0.clone()
-    }
-
-    pub(crate) fn loader(&self) -> Option<IdentityLoader> {
-        self.0.loader.get().cloned()
     }
 
     pub(crate) fn key_bytes(&self) -> &[u8] {

@@ -98,6 +98,7 @@ impl MetadataLeader {
 
     /// Replaces the list of known metadata nodes.
     pub fn set_members(&self, members: Vec<NodeAddress>) {
+        self.endpoint.set_members(&members);
         self.search.lock().set_members(members);
     }
 
@@ -191,6 +192,7 @@ impl MetadataLeader {
             let checked = self.endpoint.shared.check_cluster(leadership.cluster);
             checked.map(|()| leadership).map_err(|refusal| UnreachableReason::Hello(refusal).into())
         });
+        outcome.iter().for_each(|leadership| self.endpoint.set_members(&leadership.members));
         let (mut search, now) = (self.search.lock(), self.started.elapsed());
         let leadership = outcome.inspect_err(|_| search.handle_failure(node.0, now))?;
         if let (Some(cluster), None) = (leadership.cluster, self.endpoint.cluster()) {

@@ -15,6 +15,7 @@ mod frame;
 pub mod gauge;
 mod hello;
 pub mod identity;
+pub mod key;
 pub mod leader;
 pub mod lock;
 pub mod peers;

@@ -206,6 +206,13 @@ impl Peers {
         bulk.filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu)).max()
     }
 
+    /// Returns the same for the bulk connection to one peer.
+    #[must_use]
+    pub fn largest_datagram_to(&self, to: &Destination) -> Option<u16> {
+        let slot = self.slots.map.lock().get(&(*to, ConnectionClass::Bulk)).cloned()?;
+        Some(slot.open_connection()?.quic().stats().path.current_mtu)
+    }
+
     /// Opens a new QUIC stream to a peer within `time`, and connects to the peer first if needed. With a limit for `silence`,
     /// each of the two steps has that long instead.
     async fn stream(

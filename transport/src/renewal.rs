@@ -1,14 +1,19 @@
 //! Reloads the certificate of a running process, and warns before it expires.
 //!
-//! Every endpoint does this if its identity has a loader: nodes, mounts and programs that use the client library. After a
+//! Every endpoint does this if its identity has a store: nodes, mounts and programs that use the client library. After a
 //! renewal, new requests use new connections.
+//!
+//! A [`Renewer`] gets the certificate from a cluster that signs them.
 //!
 //! Deliberately absent: another name or authority. These need a restart.
 
-use crate::identity::Identity;
+mod renewer;
+
+pub use renewer::{RenewalError, Renewer};
+
+use crate::identity::{Identity, IdentityStore};
 use crate::world::World;
 use dfs_core::time::WallTime;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -21,11 +26,10 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the same warnings are repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Reads an identity again from where it came from. Blocks the thread.
-pub(crate) type IdentityLoader = Arc<dyn Fn() -> Result<Identity, Box<dyn Error + Send + Sync>> + Send + Sync>;
-
 /// Uses a renewed certificate as soon as its files are complete, and warns while it or the authority expires soon.
-pub(crate) async fn follow(world: World, identity: Identity, loader: IdentityLoader) {
+pub(crate) async fn follow(world: World, identity: Identity, store: Arc<dyn IdentityStore>) {
+    // The process may have a newer certificate than its files, if it cannot write them.
+    let mut stored = identity.chain();
     let (mut failure, mut logged, mut logged_at) = (None, Vec::new(), Instant::now());
     loop {
         let mut warnings = expiry_warnings(&identity, world.wall_clock.now());
@@ -35,9 +39,14 @@ pub(crate) async fn follow(world: World, identity: Identity, loader: IdentityLoa
             (logged, logged_at) = (warnings, Instant::now());
         }
         sleep(RELOAD_INTERVAL).await;
-        let load = loader.clone();
-        let Ok(loaded) = world.scope.blocking(move || load()).await else { return };
-        match loaded.and_then(|renewed| Ok(identity.renew(&renewed, world.wall_clock.now())?)) {
+        let store = store.clone();
+        let Ok(loaded) = world.scope.blocking(move || store.load()).await else { return };
+        let renewed = loaded.and_then(|loaded| {
+            let is_new = loaded.chain() != stored && identity.renew(&loaded, world.wall_clock.now())?;
+            stored = loaded.chain();
+            Ok(is_new)
+        });
+        match renewed {
             Ok(true) => tracing::info!("using the renewed certificate"),
             Ok(false) => {}
             Err(error) => failure = Some(format!("keeping the present certificate: {error}")),

@@ -60,6 +60,12 @@ struct WatchedConnection {
 }
 
 impl RevocationList {
+    fn check_certificate(&self, certificate: &PeerCertificate, direction: Direction) -> Result<(), CertificateFault> {
+        self.check(&certificate.peer, certificate.key, direction)?;
+        let is_superseded = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
+        if is_superseded { Err(CertificateFault::Superseded) } else { Ok(()) }
+    }
+
     fn check(&self, peer: &PeerIdentity, key: KeyId, direction: Direction) -> Result<(), CertificateFault> {
         // A gateway is no user, whatever its name. Only its key can be revoked.
         let is_user = matches!(peer.role, Role::Client | Role::Admin);
@@ -110,6 +116,11 @@ impl PeerValidator {
     /// [`CertificateFault::Revoked`] or [`CertificateFault::Removed`].
     pub fn check(&self, peer: &PeerIdentity, key: KeyId) -> Result<(), CertificateFault> {
         self.peers.lock().list.check(peer, key, Direction::Incoming)
+    }
+
+    /// Checks a certificate and its issuer against the revocation list.
+    pub(crate) fn check_certificate(&self, certificate: &PeerCertificate) -> Result<(), CertificateFault> {
+        self.peers.lock().list.check_certificate(certificate, Direction::Incoming)
     }
 
     /// Waits until a removed metadata node has tried to connect since the last call.
@@ -176,9 +187,8 @@ impl PeerValidator {
     }
 
     fn time_left(&self, watched: &WatchedConnection, list: &RevocationList) -> Result<Duration, CertificateFault> {
-        let PeerCertificate { peer, key, expires } = &watched.certificate;
-        list.check(peer, *key, watched.direction)?;
-        match expires.0.saturating_sub(self.clock.now().0) {
+        list.check_certificate(&watched.certificate, watched.direction)?;
+        match watched.certificate.expires.0.saturating_sub(self.clock.now().0) {
             0 => Err(CertificateFault::Expired),
             left => Ok(Duration::from_millis(left)),
         }

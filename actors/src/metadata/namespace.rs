@@ -17,6 +17,7 @@ mod access_key;
 mod backup;
 mod commit;
 mod forward;
+mod joining;
 mod location;
 mod object;
 mod operation;
@@ -42,15 +43,14 @@ use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AbortUpload, AddMetadataNode, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus,
-    Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks,
-    FindConflict, FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted,
-    ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions,
-    ListUploads, ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory,
-    Once, OpenEntry, OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveMetadataNode,
-    RemoveUser, RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership,
-    SetNodeMode, SetNote, SetQuota, SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime,
-    ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
+    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus, Commit, CountCopies,
+    CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks, FindConflict,
+    FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted, ListEvents,
+    ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions, ListUploads,
+    ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory, Once, OpenEntry,
+    OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser, RenewSession, ReserveInodes,
+    ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNote, SetQuota, SetReplication, ShowGrants,
+    ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -249,7 +249,6 @@ impl NamespaceArguments {
             Once::<ChangeSettings>::METHOD => {
                 respond(inbound, |request, _| self.change_settings(request, client)).await
             }
-            Once::<SetNodeMode>::METHOD => respond(inbound, |request, _| self.set_mode(request, client)).await,
             Once::<SetReplication>::METHOD => {
                 respond(inbound, |request, _| self.set_replication(request, client)).await
             }
@@ -287,10 +286,6 @@ impl NamespaceArguments {
             }
             CountCopies::METHOD => {
                 respond(inbound, |request, deadline| self.count_copies(request, client, deadline)).await
-            }
-            Once::<AddMetadataNode>::METHOD => respond(inbound, |request, _| self.add_member(request, client)).await,
-            Once::<RemoveMetadataNode>::METHOD => {
-                respond(inbound, |request, _| self.remove_member(request, client)).await
             }
             DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
             ReadBackup::METHOD => {

@@ -5,8 +5,11 @@ use crate::command::failure::Failure;
 use dfs_client::cluster::ClusterFileError;
 use dfs_client::{ClientError, ErrorKind};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::BucketRefusal;
+use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
 use dfs_transport::identity::IdentityError;
+
+pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
+pub const SET_CLOCK: &str = "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
@@ -64,6 +67,22 @@ fn hint(error: &ClientError) -> Option<String> {
             }
             _ => return None,
         },
+        ClientError::Refused(Refusal::Join(refusal)) => match refusal {
+            JoinRefusal::UnknownInvitation | JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked => {
+                NEW_INVITATION
+            }
+            JoinRefusal::OtherRole => "disks need an invitation for storage or metadata",
+            JoinRefusal::ClockDiffers(_) => SET_CLOCK,
+            JoinRefusal::NoIssuer => {
+                "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster with invitations"
+            }
+            JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
+            JoinRefusal::UnknownHost => {
+                "`dfs-cli certs list` shows the hosts; after a recovery, an administrator retires its nodes by name"
+            }
+            JoinRefusal::HostHasNode(_) => "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`",
+            _ => return None,
+        },
         ClientError::Refused(Refusal::UnknownUser { .. }) => {
             "see `dfs-cli users list`, or add it with `dfs-cli users add`"
         }
@@ -71,7 +90,7 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::UserRemoved { .. }) => "choose another name",
         ClientError::Refused(Refusal::TooManyGrants) => "put the users into a group, and grant the rights to that",
         ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
-            "start one with `dfs-cli cluster up`, or choose another with --cluster"
+            "start one with `dfs-cli cluster up` or `dfs-cli init`, use one with `dfs-cli join`, or choose another with --cluster"
         }
         ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,

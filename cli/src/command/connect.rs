@@ -2,9 +2,11 @@
 
 use crate::command::cluster_name::ClusterName;
 use crate::command::failure::Failure;
+use crate::command::own_client_file;
 use crate::lab::launcher::Layout;
 use crate::view::moment;
 use clap::Args;
+use dfs_client::cluster::FILE_NAME;
 use dfs_client::{Client, ClientSettings};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ pub const CLUSTER_VARIABLE: &str = "DFS_CLUSTER";
 /// The option with which every command selects its cluster.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterChoice {
-    /// Name of the cluster, or path of its directory or file [default: $DFS_CLUSTER, or the local cluster]
+    /// Name of the cluster, or path of its directory or file [default: $DFS_CLUSTER, the local cluster, or the joined one]
     #[arg(long, value_name = "NAME|PATH")]
     pub cluster: Option<PathBuf>,
 }
@@ -36,12 +38,19 @@ impl ClusterChoice {
         (name.path().is_ok() || !given.exists()).then_some(name)
     }
 
-    /// Returns the path of the cluster directory or cluster file. If no cluster is given, that is the default directory
-    /// of local clusters.
+    /// Returns the path of the cluster directory or cluster file. If no cluster is given, that is the local cluster, or
+    /// the one that this user has joined if there is no local one. So trying something never reaches a cluster in production.
     ///
     /// # Errors
     /// No cluster has the given name, or there is no home directory.
     pub fn path(&self) -> Result<PathBuf, Failure> {
+        let path = self.local_path()?;
+        let is_chosen = self.given().is_some() || path.join(FILE_NAME).exists();
+        Ok(own_client_file::default_path().ok().filter(|joined| !is_chosen && joined.exists()).unwrap_or(path))
+    }
+
+    /// Like [`ClusterChoice::path`], for the commands that start and stop a local cluster.
+    pub fn local_path(&self) -> Result<PathBuf, Failure> {
         match self.name() {
             Some(name) => name.path(),
             None => self.given().map_or_else(Layout::default_directory, Ok),

@@ -10,8 +10,8 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
     ("Maintain the cluster", &["verify", "fsck", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"]),
-    ("Set up a cluster", &["cluster", "node", "certs"]),
-    ("Try and test", &["demo", "bench", "chaos", "sim"]),
+    ("Set up a cluster", &["init", "invite", "join", "serve", "disks", "leave", "doctor", "certs", "node"]),
+    ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
     ("Shell and manual", &["completions", "man"]),
 ];
 

@@ -154,7 +154,7 @@ impl DirectoryArgs {
     }
 
     pub fn launcher(&self, world: &World) -> Result<Launcher, Failure> {
-        let path = self.dir.clone().map_or_else(|| self.choice.path(), Ok)?;
+        let path = self.dir.clone().map_or_else(|| self.choice.local_path(), Ok)?;
         if !path.is_file() {
             return Launcher::new(world, &path, false);
         }

@@ -54,6 +54,11 @@ pub struct IssuedClientFile {
 }
 
 impl ClientFileArgs {
+    /// Returns true if a path was given for the client file or the authority.
+    pub fn names_a_file(&self) -> bool {
+        self.output.is_some() || self.ca_dir.is_some()
+    }
+
     /// Creates a key and a certificate for `name` in the cluster of `client`. Writes nothing.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::wire::metadata::Principal;
 
 /// Parses the name of a user or group.
-pub(super) fn principal_name(text: &str) -> Result<String, String> {
+pub fn principal_name(text: &str) -> Result<String, String> {
     if Principal::is_name(text) {
         return Ok(text.to_owned());
     }

@@ -8,7 +8,6 @@ pub use repeats::Repeats;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use audit::AuditLog;
-use dfs_core::id::NodeName;
 use dfs_nodes::AUDIT_TARGET;
 use dfs_nodes::settings::{LogFilter, LogFormat};
 use std::fmt;
@@ -26,7 +25,12 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// logging.
 ///
 /// Lines that are repeated are dropped. The caller must run [`Repeats::report`], which logs their number.
-pub fn start(node: NodeName, level: &LogFilter, format: LogFormat, audit: Option<&Path>) -> Result<Repeats, Failure> {
+pub fn start(
+    node: impl fmt::Display,
+    level: &LogFilter,
+    format: LogFormat,
+    audit: Option<&Path>,
+) -> Result<Repeats, Failure> {
     let audit = audit.map(AuditLog::open).transpose()?;
     let audit_level = if audit.is_some() { "info" } else { "off" };
     // The library `s3s` logs signatures, and each refused request as an error.

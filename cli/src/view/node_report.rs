@@ -89,6 +89,7 @@ pub mod tests {
         let failure = ActorFailure { ago_ms: 61_000, reason: "disk full".to_owned() };
         let actor = ActorInfo { name: "RaftActor".to_owned(), running: true, restarts: 2, last_failure: Some(failure) };
         let description = NodeDescription {
+            issuer: None,
             cluster: None,
             requests: Vec::new(),
             certificate_expires: dfs_core::time::WallTime(0),

@@ -4,8 +4,10 @@ use super::Admin;
 use crate::error::ClientError;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
-use dfs_core::maintenance::find_risk;
+use dfs_core::location::Domains;
+use dfs_core::maintenance::{check_left, find_risk};
 use dfs_core::name::FileName;
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +41,35 @@ impl DrainProgress {
 }
 
 impl Admin {
+    /// Begins to drain these storage nodes, unless the cluster needs one of them when the others are gone.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::set_node_mode`].
+    pub async fn begin_drains(&self, nodes: &[NodeId]) -> Result<(), ClientError> {
+        self.check_retirement(nodes, NodeMode::Draining).await?;
+        for node in nodes {
+            self.set_node_mode(*node, NodeMode::Draining).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that all these storage nodes could get the `mode` draining or removed. The cluster checks only one at a time.
+    ///
+    /// # Errors
+    /// The refusal that the last of them would get.
+    pub async fn check_retirement(&self, nodes: &[NodeId], mode: NodeMode) -> Result<(), ClientError> {
+        let (all, settings) = (self.nodes().await?.storage, self.settings().await?);
+        let (leaving, others): (Vec<_>, Vec<_>) =
+            all.iter().filter(|info| info.mode.stays()).partition(|info| nodes.contains(&info.address.node));
+        if leaving.is_empty() {
+            return Ok(());
+        }
+        let domains =
+            |nodes: Vec<&StorageNodeInfo>| nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>();
+        let quorum = WriteQuorum::new(settings.replication, Domains::count(&domains(all.iter().collect())), &settings);
+        check_left(settings.replication, quorum, &domains(others), mode).map_err(ClientError::Refused)
+    }
+
     /// Finds out what the drain of a node waits for. The node was already draining at the time `began`.
     ///
     /// # Errors

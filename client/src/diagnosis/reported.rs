@@ -1,7 +1,7 @@
 //! The words for each problem that the leader reports: what is wrong, and what to do.
 
 use super::{Cause, Problem};
-use dfs_core::health::Problem as Reported;
+use dfs_core::health::{MACHINES_MIN, Problem as Reported};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::repair::{RepairSummary, WaitReason};
@@ -12,6 +12,7 @@ use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNode
 /// A message names at most this many nodes.
 const NAMED_NODES_MAX: usize = 4;
 const RECOVER: &str = "meta recover --help";
+const ROTATE: &str = "certs rotate --recovery-key recovery.key";
 
 /// What to do about a problem.
 struct Remedy {
@@ -107,6 +108,18 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement share hosts"),
             advise("add storage nodes on other hosts"),
         ),
+        Reported::Incomplete { metadata_nodes, storage_hosts } => incomplete(*metadata_nodes, *storage_hosts),
+        Reported::IssuerExposed(node) => (
+            format!(
+                "the removed {} knows the key with which the cluster signs certificates",
+                NodeName::metadata(*node)
+            ),
+            advise("replace that key").run(ROTATE),
+        ),
+        Reported::IssuerLost => (
+            "a recovery has lost the key with which the cluster signs, so nobody can join or renew".to_owned(),
+            advise("give it a new one").run(ROTATE),
+        ),
         Reported::WriteDomainsLowered(domains) => (
             format!(
                 "write_domains_max is {domains}: the loss of {} can lose acknowledged files",
@@ -116,6 +129,21 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
         ),
     }
+}
+
+fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
+    let [metadata, storage] = [metadata_nodes, storage_hosts].map(|present| MACHINES_MIN.saturating_sub(present));
+    let lacking = [
+        (metadata > 0).then(|| count(metadata, "more metadata node", "more metadata nodes")),
+        (storage > 0).then(|| count(storage, "more machine with disks", "more machines with disks")),
+    ];
+    let lacking = lacking.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    let (role, uses) = if metadata > 0 { ("metadata", metadata) } else { ("storage", storage) };
+    (
+        format!("to work without any one machine, the cluster needs {lacking}"),
+        advise("run `dfs-cli join INVITATION --data DIR` on each new machine; make the invitation")
+            .run(format!("invite {role} --uses {uses}")),
+    )
 }
 
 /// Returns what helps the chunks with too few copies. The reason for which most of them are stuck decides.

@@ -52,6 +52,7 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::LeaderElected { .. } => "leader",
         Decision::MetadataNodeAdded { .. }
         | Decision::MetadataNodeRemoved { .. }
+        | Decision::HostRemoved { .. }
         | Decision::StorageNodeStarted { .. } => "node",
         Decision::HealthChanged { .. } => "health",
         Decision::ModeSet { .. } | Decision::DiskFailing { .. } => "mode",
@@ -65,6 +66,10 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::MembershipSet { .. }
         | Decision::GrantChanged { .. }
         | Decision::KeyRevoked { .. }
+        | Decision::Invited { .. }
+        | Decision::InvitationRevoked { .. }
+        | Decision::Joined { .. }
+        | Decision::IssuerSet { .. }
         | Decision::AccessKeyCreated { .. }
         | Decision::AccessKeyRevoked { .. }
         | Decision::KeySecretExported { .. }
@@ -157,6 +162,25 @@ fn sentence(decision: &Decision) -> String {
         Decision::BucketLimitSet { by, user, buckets } => {
             format!("{by} has allowed {user} to own {}", count((*buckets).into(), "bucket", "buckets"))
         }
+        Decision::Invited { by, invitation, role, uses } => {
+            format!(
+                "{by} has made the invitation {invitation} for {role}, with {}",
+                count((*uses).into(), "use", "uses")
+            )
+        }
+        Decision::InvitationRevoked { by, invitation } => format!("{by} has revoked the invitation {invitation}"),
+        Decision::Joined { holder, key, nodes, invitation } => {
+            match (invitation, count((*nodes).into(), "node", "nodes")) {
+                (None, _) if *nodes == 0 => format!("{holder} has joined by the recovery key, with key {key}"),
+                (None, nodes) => format!("{holder} has added {nodes}"),
+                (Some(invitation), _) if *nodes == 0 => {
+                    format!("{holder} has joined by invitation {invitation}, with key {key}")
+                }
+                (Some(invitation), nodes) => format!("{holder} has joined by invitation {invitation}, with {nodes}"),
+            }
+        }
+        Decision::HostRemoved { by, host } => format!("{by} has removed the host {host}, and revoked its keys"),
+        Decision::IssuerSet { by, key } => format!("{by} has given the cluster the signing key {key}"),
         Decision::LevelRaised { by, level } => format!("{by} has raised the format level to {level}"),
         Decision::UnknownChunksDiscarded { by } => {
             format!("{by} has given up the chunks of files that recoveries have lost")

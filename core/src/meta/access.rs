@@ -26,7 +26,7 @@ mod way;
 
 pub use permit::Permit;
 
-use crate::id::{InodeId, Revision};
+use crate::id::{InodeId, Revision, Role};
 use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::requester::{NOBODY, Requester};
 use crate::meta::inode::{description, inodes, version};
@@ -100,7 +100,8 @@ impl<'v> Access<'v> {
     }
 
     fn is_observer(&self) -> bool {
-        self.requester.is_privileged || self.requester.groups.contains(OBSERVERS)
+        let is_host = self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
+        self.requester.is_privileged || self.requester.groups.contains(OBSERVERS) || is_host
     }
 
     /// Returns true if the caller may use what belongs to `user`.

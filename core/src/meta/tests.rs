@@ -18,6 +18,7 @@ mod group_index;
 mod history;
 mod identity;
 mod inventory;
+mod joining;
 mod layers;
 mod level;
 mod link;

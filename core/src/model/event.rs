@@ -1,6 +1,9 @@
 //! What the cluster and its operators have decided.
 
-use super::{AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, NodeAddress, NodeMode, Principal, Quota};
+use super::{
+    AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress, NodeMode, Principal,
+    Quota,
+};
 use crate::format::FormatLevel;
 use crate::id::{History, KeyId, NodeId, SessionId};
 use crate::liveness::HealthChange;
@@ -268,6 +271,49 @@ pub enum Decision {
         /// The new format level.
         level: FormatLevel,
     },
+    /// An administrator made an invitation.
+    Invited {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the invitation.
+        invitation: KeyId,
+        /// What it is for.
+        role: InvitedRole,
+        /// How often it can be used.
+        uses: u32,
+    },
+    /// An administrator revoked an invitation.
+    InvitationRevoked {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the invitation.
+        invitation: KeyId,
+    },
+    /// The cluster certified the key of a user, or those of a host and its new nodes.
+    Joined {
+        /// The user or host.
+        holder: KeyHolder,
+        /// Its key.
+        key: KeyId,
+        /// Number of new nodes.
+        nodes: u32,
+        /// The id of the invitation; absent if a host added disks, or the recovery key had certified the key.
+        invitation: Option<KeyId>,
+    },
+    /// A host was removed, and its keys were revoked.
+    HostRemoved {
+        /// The name of the administrator, or the host itself.
+        by: String,
+        /// The name of the host.
+        host: String,
+    },
+    /// An administrator gave the cluster a new key to sign with.
+    IssuerSet {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the key.
+        key: KeyId,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -326,6 +372,11 @@ impl Decision {
             | Decision::MetadataNodeRemoved { .. }
             | Decision::SettingsChanged { .. }
             | Decision::LevelRaised { .. }
+            | Decision::Invited { .. }
+            | Decision::InvitationRevoked { .. }
+            | Decision::Joined { .. }
+            | Decision::HostRemoved { .. }
+            | Decision::IssuerSet { .. }
             | Decision::KeyRevoked { .. }
             | Decision::RepairBegan { .. }
             | Decision::RepairStuck { .. }

@@ -11,6 +11,7 @@ mod description;
 mod event;
 mod file;
 mod forward;
+mod joining;
 mod listing;
 mod object;
 mod once;
@@ -28,6 +29,7 @@ pub use description::*;
 pub use event::*;
 pub use file::*;
 pub use forward::*;
+pub use joining::*;
 pub use listing::*;
 pub use object::*;
 pub use once::Once;
@@ -39,7 +41,7 @@ pub use upload::*;
 pub use usage::*;
 
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
-pub use crate::model::{access::*, access_key::*, bucket::*, object::*};
+pub use crate::model::{access::*, access_key::*, bucket::*, joining::*, object::*};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*};
 

@@ -2,7 +2,8 @@
 //!
 //! A row has the number of the request within its service, the name of the request in logs and metrics, its type, the
 //! type of its reply, the roles that can send the request, and the [`Requirement`] for a client. Numbers are part of
-//! the wire format and are never reused. An `Admin` can also send what a `Client` can.
+//! the wire format and are never reused. An `Admin` can also send what a `Client` can. A `Host` is an observer, and
+//! has the rights of an administrator for its own nodes.
 //!
 //! The requests of the Raft protocol are declared next to the Raft engine, which owns their types. They use the same
 //! macro.
@@ -11,7 +12,7 @@ use super::Service;
 use super::chunk::*;
 use super::membership::*;
 use super::metadata::*;
-use crate::id::{InodeId, Role, SessionId};
+use crate::id::{InodeId, KeyId, Role, SessionId};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::Serialize;
@@ -30,21 +31,21 @@ crate::requests! {
         5  list_files       ListFiles                => EntryPage         [Client, Metadata] List;
         6  locate_groups    LocateGroups             => GroupPage         [Client, Metadata, Gateway] Read;
         7  delete_file      Once<DeleteFile>         => FileInfo          [Client, Metadata] Write;
-        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage, Gateway] Role;
-        9  list_nodes       ListNodes                => NodePage          [Client, Metadata] Observer;
-        10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata] Observer;
+        8  who_leads        WhoLeads                 => Leadership        [Client, Metadata, Storage, Gateway, Host, Joiner] Role;
+        9  list_nodes       ListNodes                => NodePage          [Client, Metadata, Host] Observer;
+        10 cluster_status   ClusterStatus            => ClusterSummary    [Client, Metadata, Host] Observer;
         11 move_name        Once<MoveName>           => MovedName         [Client, Metadata] Write;
-        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata] User;
+        12 show_settings    ShowSettings             => ClusterSettings   [Client, Metadata, Host] User;
         13 change_settings  Once<ChangeSettings>     => ClusterSettings   [Admin, Metadata]  Admin;
         14 resume_upload    ResumeUpload             => FoundUpload       [Client, Metadata] Write;
         15 locate_upload    LocateUpload             => UploadPage        [Client, Metadata] Write;
         16 list_level       ListLevel                => EntryPage         [Client, Metadata] List;
         17 list_uploads     ListUploads              => UploadList        [Client, Metadata] List;
         18 node_history     NodeHistory              => NodeHealthHistory [Client, Metadata] Observer;
-        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata, Gateway] User;
-        20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata]  Admin;
-        21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata]  Admin;
-        22 forward_request  ForwardRequest           => ()                [Client, Gateway]           Role;
+        19 show_time        ShowTime                 => ClusterTime       [Client, Metadata, Gateway, Host] User;
+        20 add_node         Once<AddMetadataNode>    => ()                [Admin, Metadata, Host] Admin;
+        21 remove_node      Once<RemoveMetadataNode> => ()                [Admin, Metadata, Host] Admin;
+        22 forward_request  ForwardRequest           => ()                [Client, Gateway, Host, Joiner] Role;
         23 serve_forwarded  ServeForwarded           => ()                [Metadata]         Role;
         24 read_backup      ReadBackup               => BackupPage        [Admin, Metadata, Storage] Role;
         25 make_directory   Once<MakeDirectory>      => DirectoryInfo     [Client, Metadata] Write;
@@ -55,8 +56,8 @@ crate::requests! {
         30 delete_files     Once<DeleteFiles>        => Vec<bool>         [Client, Metadata] Write;
         31 prepare_blob     PrepareBlob              => PreparedBlob      [Client, Metadata, Gateway] Write;
         32 reserve_inodes   Once<ReserveInodes>      => Range<InodeId>    [Client, Metadata] User;
-        33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata]  Admin;
-        34 count_copies     CountCopies              => CountedCopies     [Client, Metadata] Observer;
+        33 set_node_mode    Once<SetNodeMode>        => ()                [Admin, Metadata, Host] Admin;
+        34 count_copies     CountCopies              => CountedCopies     [Client, Metadata, Host] Observer;
         35 open_entry       OpenEntry                => OpenedEntry       [Client, Metadata] Lookup;
         36 set_replication  Once<SetReplication>     => Replication       [Client, Metadata] Manage;
         37 show_replication ShowReplication          => Replication       [Client, Metadata] Lookup;
@@ -122,8 +123,18 @@ crate::requests! {
         97 list_parts       ListParts                => PartPage          [Client, Metadata, Gateway] Write;
         98 take_snapshot    TakeSnapshot             => bool              [Admin, Metadata]  Admin;
         99 raise_level      Once<RaiseLevel>         => bool              [Admin, Metadata]  Admin;
+        100 invite          Invite                   => CertificateChain  [Admin]            Admin;
+        101 list_invitations ListInvitations         => Vec<InvitationInfo> [Admin]          Admin;
+        102 revoke_invitation RevokeInvitation       => bool              [Admin]            Admin;
+        103 join            Join                     => Joined            [Joiner, Host]     Role;
+        104 probe_ports     ProbePorts               => ProbedPorts       [Joiner, Host, Client] Role;
+        105 renew_certificate RenewCertificate       => CertificateChain  [Joiner]           Role;
+        106 set_issuer      Once<SetIssuer>          => ()                [Admin]            Admin;
+        107 list_issuers    ListIssuers              => Vec<IssuerInfo>   [Admin]            Admin;
+        108 list_holders    ListHolders              => Vec<(KeyId, KeyHolder)> [Admin]      Admin;
+        109 remove_host     Once<RemoveHost>         => ()                [Admin, Host]      Admin;
         // Only the trial format level has this one.
-        100 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
+        110 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -152,7 +163,7 @@ crate::requests! {
 
     /// Requests for information about a node. Every node serves them.
     pub NODE: Node {
-        1  describe_node   DescribeNode   => NodeDescription   [Metadata, Storage, Client] Role;
+        1  describe_node   DescribeNode   => NodeDescription   [Metadata, Storage, Client, Host, Joiner] Role;
     }
 }
 

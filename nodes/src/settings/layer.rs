@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 /// The prefix of all environment variables that contain settings.
 pub const VARIABLE_PREFIX: &str = "DFS_";
 
-/// An environment variable that only clients use. It has the same prefix as the settings of nodes but is none of them.
-const CLUSTER_VARIABLE: &str = "DFS_CLUSTER";
+/// The environment variables of other commands. They have the same prefix as the settings of nodes but are none of them.
+const OTHER_VARIABLES: [&str; 2] = ["DFS_CLUSTER", "DFS_MACHINE"];
 
 /// The path and content of a settings file.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ impl Layers {
                 layers.set(role, &key, Value::from_toml(value), Origin::File(file.path.to_owned()))?;
             }
         }
-        for (name, text) in sources.environment.iter().filter(|(name, _)| name != CLUSTER_VARIABLE) {
+        for (name, text) in sources.environment.iter().filter(|(name, _)| !OTHER_VARIABLES.contains(&name.as_str())) {
             let Some(key) = name.strip_prefix(VARIABLE_PREFIX) else { continue };
             let origin = Origin::Variable(name.clone());
             layers.set(role, &key.to_ascii_lowercase(), Value::Text(text.clone()), origin)?;

@@ -128,6 +128,10 @@ impl Member {
         Destination { address: self.settings.listen, role: self.settings.role.role(), node: Some(self.settings.node) }
     }
 
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
     pub fn machine(&self) -> &Machine {
         &self.machine
     }

@@ -16,11 +16,21 @@ pub struct ClusterShape {
     pub gateways: u64,
     /// Minimum number of log entries between two snapshots of a metadata node.
     pub snapshot_entries: u64,
+    /// True if the authority is a root, so that the cluster can get an issuer and renew certificates.
+    pub has_root: bool,
 }
 
 impl ClusterShape {
     /// Returns a cluster of this size with default settings.
     pub fn of(metadata: u64, storage: u64, users: u64) -> ClusterShape {
-        ClusterShape { metadata, storage, users, tenants: &[], gateways: 0, snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT }
+        ClusterShape {
+            metadata,
+            storage,
+            users,
+            tenants: &[],
+            gateways: 0,
+            snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT,
+            has_root: false,
+        }
     }
 }

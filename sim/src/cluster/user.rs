@@ -1,6 +1,7 @@
 //! A user of a simulated cluster. Each user has their own machine.
 
 use super::Member;
+use crate::clock::SimWallClock;
 use crate::disk::Crash;
 use crate::process::Process;
 use crate::verdict::AnyError;
@@ -72,6 +73,10 @@ impl User {
     /// If the user's machine has crashed.
     pub fn process(&self) -> &Process {
         self.machine.process().expect("the user's machine runs")
+    }
+
+    pub fn wall_clock(&self) -> &SimWallClock {
+        self.machine.wall_clock()
     }
 
     pub fn address(&self) -> IpAddr {

@@ -43,7 +43,7 @@ impl NodeLoad {
                 (requests as u64, PRIMARY_WRITES_MAX as u64 * u64::from(REPLICATION_MAX - 1))
             }
             Role::Metadata => (METADATA_REQUESTS_MAX as u64, 0),
-            Role::Client | Role::Admin | Role::Gateway => (0, 0),
+            _ => (0, 0),
         }
     }
 

@@ -36,7 +36,7 @@ impl From<NodeName> for Nodes {
         match node.role {
             Role::Metadata => Nodes::Metadata(node.id.0),
             Role::Storage => Nodes::Storage(node.id.0),
-            Role::Client | Role::Admin | Role::Gateway => Nodes::User(node.id.0),
+            _ => Nodes::User(node.id.0),
         }
     }
 }

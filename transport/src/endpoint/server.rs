@@ -14,10 +14,10 @@ use crate::frame::{HELLO_BYTES_MAX, RequestHeader, message_bytes_max};
 use crate::hello::Hello;
 use crate::identity::{PeerCertificate, PeerIdentity};
 use crate::lock::Mutex;
-use crate::peers::{HELLO_WAIT, UnreachableReason, identify, receive_hello};
+use crate::peers::{CertificateFault, HELLO_WAIT, UnreachableReason, identify, receive_hello};
 use crate::share::ClientShares;
 use crate::validator::Direction;
-use dfs_core::id::KeyId;
+use dfs_core::id::{KeyId, Role};
 use dfs_core::limit::MESSAGE_BYTES_MAX;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
@@ -156,11 +156,25 @@ async fn serve_connection(
 /// Checks the peer's certificate and hello (the first message), and replies with the local hello.
 async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerCertificate, Hello), UnreachableReason> {
     let connection = opened.quic();
-    let certificate = identify(shared, opened, Direction::Incoming)?;
+    let mut certificate = identify(shared, opened)?;
+    let watch = |certificate| shared.validator.watch(opened, certificate, Direction::Incoming);
+    let is_superseded = match watch(certificate.clone()) {
+        Err(CertificateFault::Superseded) => true,
+        watched => watched.map(|()| false).map_err(UnreachableReason::PeerCertificate)?,
+    };
     let lost = || UnreachableReason::of_lost(connection);
     let streams = connection.accept_bi().await.map_err(|_| lost())?;
     let mut exchange = Exchange::new(opened, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
-    let theirs = receive_hello(&mut exchange, connection).await?;
+    let mut theirs = receive_hello(&mut exchange, connection).await?;
+    if theirs.only_renews {
+        // The certificate may be forged with the key of a revoked issuer. Only the peer's own key is believed.
+        certificate.peer = PeerIdentity { role: Role::Joiner, name: certificate.key.to_string(), ..certificate.peer };
+        (theirs.role, theirs.node, theirs.incarnation) = (Role::Joiner, None, None);
+    }
+    if is_superseded {
+        certificate.issuers.retain(|_| !theirs.only_renews);
+        watch(certificate.clone()).map_err(UnreachableReason::PeerCertificate)?;
+    }
     let ours = shared.hello(theirs.class);
     shared.check_hello(&theirs, &ours, &certificate.peer).map_err(UnreachableReason::Hello)?;
     exchange.reply(&ours).await.map_err(|_| lost())?;

@@ -18,12 +18,12 @@ impl Identity {
     /// Returns who has signed a message, if the signature is right and the certificate is valid at the time `now`.
     #[must_use]
     pub fn signer(&self, message: &[u8], signature: &CertifiedSignature, now: WallTime) -> Option<PeerCertificate> {
-        let chain: Vec<_> = signature.chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
-        let signer = PeerCertificate::of_chain(&chain).filter(|signer| signer.peer.domain == self.peer().domain)?;
-        let certificate = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
+        let signer = self.verify(&signature.chain, now)?;
+        let own = CertificateDer::from(signature.chain.first()?.as_slice());
+        let certificate = webpki::EndEntityCert::try_from(&own).ok()?;
         let mut algorithms = tls::SIGNATURES.mapping.iter().flat_map(|(_, algorithms)| algorithms.iter());
-        let is_valid = tls::is_trusted(&chain, signer.peer.role, &self.0.roots, now)
-            && algorithms.any(|algorithm| certificate.verify_signature(*algorithm, message, &signature.bytes).is_ok());
+        let is_valid =
+            algorithms.any(|algorithm| certificate.verify_signature(*algorithm, message, &signature.bytes).is_ok());
         is_valid.then_some(signer)
     }
 }

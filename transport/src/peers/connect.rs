@@ -55,7 +55,7 @@ async fn connect_once(
     to: &Destination,
     class: ConnectionClass,
 ) -> Result<PeerConnection, UnreachableReason> {
-    let scope = &shared.world.scope;
+    let (scope, issuer) = (&shared.world.scope, shared.identity.issuer());
     let attempt = async {
         let connecting =
             shared.quinn.connect_with(shared.configs.client(class, to.address), to.address, SERVER_NAME)?;
@@ -64,7 +64,11 @@ async fn connect_once(
         let introduced = introduce(shared, &connection, to, class).await;
         introduced.inspect_err(|reason| reason.close(connection.quic())).map(|()| connection)
     };
-    scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent))
+    let outcome = scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent));
+    if let Err(UnreachableReason::OwnCertificate(CertificateFault::Superseded)) = outcome {
+        shared.identity.note_superseded(issuer);
+    }
+    outcome
 }
 
 /// Checks the peer's certificate, and exchanges hellos (the first messages on a connection).
@@ -75,7 +79,9 @@ async fn introduce(
     class: ConnectionClass,
 ) -> Result<(), UnreachableReason> {
     let connection = opened.quic();
-    let peer = identify(shared, opened, Direction::Outgoing)?.peer;
+    let certificate = identify(shared, opened)?;
+    let peer = certificate.peer.clone();
+    shared.validator.watch(opened, certificate, Direction::Outgoing).map_err(UnreachableReason::PeerCertificate)?;
     if peer.role != to.role || (to.node.is_some() && peer.node() != to.node) {
         let found = PeerKind { role: peer.role, node: peer.node() };
         return Err(UnreachableReason::WrongPeer { expected: to.kind(), found });
@@ -100,13 +106,8 @@ async fn introduce(
     exchange.finish().await.map_err(lost)
 }
 
-/// Returns the peer's certificate, unless it is revoked or belongs to another trust domain. The connection is closed when
-/// the certificate is no longer valid.
-pub(crate) fn identify(
-    shared: &Shared,
-    connection: &PeerConnection,
-    direction: Direction,
-) -> Result<PeerCertificate, UnreachableReason> {
+/// Returns the peer's certificate, unless it belongs to another trust domain. The caller passes it to the validator.
+pub(crate) fn identify(shared: &Shared, connection: &PeerConnection) -> Result<PeerCertificate, UnreachableReason> {
     let check = || {
         let chain =
             connection.quic().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -115,7 +116,7 @@ pub(crate) fn identify(
         if certificate.peer.domain != shared.identity.peer().domain {
             return Err(CertificateFault::OtherDomain);
         }
-        shared.validator.watch(connection, certificate.clone(), direction).map(|()| certificate)
+        Ok(certificate)
     };
     check().map_err(UnreachableReason::PeerCertificate)
 }

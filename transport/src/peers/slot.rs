@@ -30,11 +30,11 @@ type ConnectOutcome = Result<PeerConnection, UnreachableReason>;
 
 /// Tells a renewed certificate from the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LocalCertificate(KeyId, WallTime);
+struct LocalCertificate(KeyId, WallTime, Option<KeyId>);
 
 impl LocalCertificate {
     fn of(shared: &Shared) -> LocalCertificate {
-        LocalCertificate(shared.identity.key_id(), shared.identity.expires())
+        LocalCertificate(shared.identity.key_id(), shared.identity.expires(), shared.identity.issuer())
     }
 }
 

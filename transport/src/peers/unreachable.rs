@@ -24,6 +24,9 @@ pub enum CertificateFault {
     /// The certificate was revoked.
     #[error("it was revoked")]
     Revoked,
+    /// The issuer of the certificate was revoked. Its holder can renew it.
+    #[error("its issuer was replaced, and it was not renewed; `dfs-cli certs renew` says why")]
+    Superseded,
     /// The certificate is that of a metadata node which was removed from the cluster.
     #[error("its node was removed from the cluster; `dfs-cli meta add` takes it back")]
     Removed,
@@ -53,7 +56,7 @@ pub struct PeerKind {
 impl fmt::Display for PeerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.role, self.node) {
-            (Role::Client | Role::Admin, _) => f.write_str("a client"),
+            (Role::Client | Role::Admin | Role::Host | Role::Joiner, _) => f.write_str("a client"),
             (Role::Gateway, _) => f.write_str("a gateway"),
             (role, Some(node)) => write!(f, "{role} node {node}"),
             (role, None) => write!(f, "a {role} node"),
@@ -119,12 +122,15 @@ const WRONG_PEER: u32 = 4;
 const EXPIRED: u32 = 5;
 const REVOKED: u32 = 6;
 const REMOVED: u32 = 7;
+const SUPERSEDED: u32 = 8;
 
 impl UnreachableReason {
     /// True if every retry will fail until an operator changes a certificate, a setting or the installed version.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
+            UnreachableReason::PeerCertificate(CertificateFault::Superseded)
+            | UnreachableReason::OwnCertificate(CertificateFault::Superseded) => false,
             UnreachableReason::BadAddress
             | UnreachableReason::NotAPeer
             | UnreachableReason::PeerCertificate(_)
@@ -147,6 +153,7 @@ impl UnreachableReason {
             UnreachableReason::PeerCertificate(CertificateFault::Expired) => (EXPIRED, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Revoked) => (REVOKED, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Removed) => (REMOVED, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::Superseded) => (SUPERSEDED, Vec::new()),
             UnreachableReason::PeerCertificate(_) => (UNNAMED, Vec::new()),
             UnreachableReason::WrongPeer { .. } => (WRONG_PEER, Vec::new()),
             _ => (DONE, Vec::new()),
@@ -166,6 +173,7 @@ impl UnreachableReason {
             Ok(EXPIRED) => UnreachableReason::OwnCertificate(CertificateFault::Expired),
             Ok(REVOKED) => UnreachableReason::OwnCertificate(CertificateFault::Revoked),
             Ok(REMOVED) => UnreachableReason::OwnCertificate(CertificateFault::Removed),
+            Ok(SUPERSEDED) => UnreachableReason::OwnCertificate(CertificateFault::Superseded),
             Ok(WRONG_PEER) => UnreachableReason::NotExpected,
             _ => UnreachableReason::NotAPeer,
         }

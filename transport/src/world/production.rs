@@ -17,7 +17,7 @@ use std::time::SystemTime;
 
 /// The requested size of the kernel's send buffer and receive buffer for each socket, in bytes. Each must hold a whole
 /// congestion window: with the kernel's default of 208 KiB, packets are lost on loopback.
-const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 impl World {
     /// Creates the interfaces through which the node `name` uses the real machine. Must be called inside a tokio

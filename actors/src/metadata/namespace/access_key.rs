@@ -1,6 +1,6 @@
 //! Serves the requests about access keys. Their secrets are in replies, and never in the log or in events.
 
-use super::{NamespaceArguments, refuse, respond};
+use super::{NamespaceArguments, respond};
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -13,7 +13,7 @@ use dfs_engine::audit;
 use dfs_transport::endpoint::InboundRequest;
 
 impl NamespaceArguments {
-    /// Serves a request about access keys. Refuses others as unknown.
+    /// Serves a request about access keys. Passes others on.
     pub(super) async fn serve_access_keys(&self, inbound: InboundRequest, client: &Caller) {
         match inbound.method {
             Once::<CreateAccessKey>::METHOD => {
@@ -31,7 +31,7 @@ impl NamespaceArguments {
             }
             ExportKeySecret::METHOD => respond(inbound, |ExportKeySecret {}, _| self.export_secret(client)).await,
             Once::<ImportKeySecret>::METHOD => respond(inbound, |request, _| self.import_secret(request, client)).await,
-            _ => refuse(inbound, Refusal::UnknownMethod).await,
+            _ => self.serve_machines(inbound, client).await,
         }
     }
 

@@ -8,6 +8,7 @@ use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
+use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
@@ -146,7 +147,12 @@ impl NamespaceArguments {
         let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
         problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
         let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
-        problems.extend(health::write_problems(&settings, totals.domains, &candidates));
+        let quorum = WriteQuorum::new(totals.possible_copies(settings.replication), totals.domains, &settings);
+        problems.extend(health::write_problems(&settings, quorum, totals.domains[2], &candidates));
+        let issuers =
+            self.raft.read_local(|view| meta::issuers(view).map(|all| (all, meta::signing_issuer(view).is_ok())));
+        let ((issuers, can_sign), hosts) = (issuers.await?, self.raft.storage_nodes().staying_hosts());
+        problems.extend(health::joining_problems(&issuers, can_sign, metadata.len() as u64, hosts as u64));
         let (capacity_bytes, available_bytes, usable) =
             space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
         let alive = registered.iter().zip(&storage).filter(|(_, status)| status.health == Health::Alive);

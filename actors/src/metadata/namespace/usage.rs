@@ -3,7 +3,6 @@
 use super::{NamespaceArguments, overview};
 use dfs_core::limit::CHUNK_BYTES_DEFAULT;
 use dfs_core::liveness::NodeStatus;
-use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
@@ -17,9 +16,9 @@ impl NamespaceArguments {
         let caller = client.clone();
         let read = move |view: &StateView| {
             let limits = Access::of(view, &caller)?.write_limits(request.inode)?;
-            Ok::<_, MetadataError>((meta::cluster(view)?, meta::counters(view)?.files, limits))
+            Ok::<_, MetadataError>((meta::cluster(view)?, meta::counters(view)?, limits))
         };
-        let (cluster, files, limits) = self.raft.read(read).await?;
+        let (cluster, counters, limits) = self.raft.read(read).await?;
         let (_, settings) = cluster.ok_or(Refusal::Unavailable)?;
         let WriteLimits { quotas, copies } =
             limits.unwrap_or(WriteLimits { quotas: Vec::new(), copies: settings.replication });
@@ -28,9 +27,8 @@ impl NamespaceArguments {
         let status = self.node_status(&records, deadline).await?;
         let (.., usable) = overview::space(&known, records.iter().zip(&status), settings.replication);
 
-        let registered = Domains::count(&records.iter().map(|record| record.location.domains()).collect::<Vec<_>>());
-        let are_nodes_full =
-            !blocking_disks(&records, &status, WriteQuorum::new(copies, registered, &settings)).is_empty();
+        let quorum = WriteQuorum::new(counters.possible_copies(copies), counters.domains, &settings);
+        let (files, are_nodes_full) = (counters.files, !blocking_disks(&records, &status, quorum).is_empty());
 
         let (total_bytes, free_bytes) = (usable.total_bytes, usable.free_bytes);
         Ok(Space { total_bytes, free_bytes, files, free_files: None, are_nodes_full }.within(&quotas))

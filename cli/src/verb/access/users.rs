@@ -9,6 +9,7 @@ use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
 use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
 use crate::verb::file::quota::file_limit;
+use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count, labelled};
 use clap::{Args, Subcommand};
@@ -17,7 +18,7 @@ use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Home, LimitChange, Quota};
+use dfs_core::wire::metadata::{Home, InvitedRole, LimitChange, Quota};
 
 /// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
 const BYTES_PER_FILE: u64 = 16 * 1024;
@@ -36,7 +37,7 @@ Examples:
   dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
   dfs-cli users add app --no-home --no-file --buckets 5
 
-The user gets all rights on home/NAME. The client file has the user's private key: hand it over in private. It is used with --cluster alice.toml.";
+The user gets all rights on home/NAME. A cluster from `dfs-cli init` prints an invitation for `dfs-cli join`. Others write a client file, which is used with --cluster alice.toml. Hand both over in private.";
 
 const ISSUE_EXAMPLES: &str = "\
 Examples:
@@ -213,8 +214,15 @@ impl AddArgs {
             Err(error) => return Err(error.into()),
             Ok(_) => return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into()),
         }
-        let prepared =
-            if self.no_file { None } else { Some(file.prepare(world, cluster, client, Role::Client, name).await?) };
+        let invites = !self.no_file && client.joining().credentials().is_renewable();
+        if invites {
+            self.issue.check_invitation()?;
+        }
+        let prepared = if self.no_file || invites {
+            None
+        } else {
+            Some(file.prepare(world, cluster, client, Role::Client, name).await?)
+        };
         let quota = self.limits();
         client.users().add(name, home.clone().map(|directory| Home { directory, quota })).await?;
         match (home, Some(quota).filter(|quota| *quota != Quota::default())) {
@@ -229,6 +237,9 @@ impl AddArgs {
                 |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
             self.issue.report(&prepared.write().map_err(advise)?)?;
         }
+        if invites {
+            self.issue.invite(client).await?;
+        }
         if self.buckets > 0 {
             let hint = format!("finish with `dfs-cli users set {name} --buckets {}`", self.buckets);
             allow_buckets(client, name, self.buckets).await.map_err(|failure| failure.hint(hint))?;
@@ -240,7 +251,24 @@ impl AddArgs {
 impl IssueArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         client.users().show(&self.name).await?;
+        if client.joining().credentials().is_renewable() {
+            self.check_invitation()?;
+            return self.invite(client).await;
+        }
         self.report(&self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?.write()?)
+    }
+
+    /// Fails if an option asks for a client file. In a cluster that signs certificates, users make their own keys.
+    fn check_invitation(&self) -> Result<(), Failure> {
+        if self.json || self.file.names_a_file() {
+            return Err(Failure::new(Exit::Usage, "this cluster gives users an invitation instead of a client file")
+                .hint("leave out --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`"));
+        }
+        Ok(())
+    }
+
+    async fn invite(&self, client: &Client) -> Result<(), Failure> {
+        invite(client, InvitedRole::User(self.name.clone()), 1, VALIDITY_DEFAULT).await
     }
 
     fn report(&self, issued: &IssuedClientFile) -> Result<(), Failure> {

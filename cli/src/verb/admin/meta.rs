@@ -19,9 +19,9 @@ Examples:
   dfs-cli meta add metadata-4 10.0.0.9:7001
   dfs-cli meta remove metadata-1
   dfs-cli meta backup metadata.backup
-  dfs-cli meta recover --config /etc/dfs/node.toml
+  dfs-cli meta recover --dry-run
 
-A metadata node whose disk was replaced needs none of these: start it with --join.";
+Machines that run the service join with `dfs-cli invite metadata`, and leave with `dfs-cli leave`. A metadata node whose disk was replaced needs `dfs-cli disks replace`, or a start with --join.";
 
 const ADD_EXAMPLES: &str = "\
 Example:

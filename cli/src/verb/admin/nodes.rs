@@ -17,7 +17,7 @@ use dfs_client::report::NodesReport;
 use dfs_client::{ClusterNodes, MemberDescriptions};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{MetadataNodeInfo, NodeMode, StorageNodeInfo};
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo};
 use std::collections::BTreeMap;
 
 const EXAMPLES: &str = "\
@@ -111,7 +111,9 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     }
     let mut storage =
         Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING", "LOCATION"]);
-    for node in &nodes.storage {
+    let mut by_host: Vec<&StorageNodeInfo> = nodes.storage.iter().collect();
+    by_host.sort_by(|one, other| one.location.names().cmp(&other.location.names()));
+    for node in &by_host {
         storage.row([
             &NodeName::storage(node.address.node),
             &node.address.address,
@@ -123,7 +125,20 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
             &node.location,
         ]);
     }
-    format!("{metadata}\n{storage}\n{}", versions(nodes, members))
+    format!("{metadata}\n{storage}\n{}{}", hosts(&by_host), versions(nodes, members))
+}
+
+/// Formats the sums of each host, if there are several hosts and one has several disks. `nodes` are sorted by location.
+fn hosts(nodes: &[&StorageNodeInfo]) -> String {
+    let hosts: Vec<_> = nodes.chunk_by(|one, other| one.location == other.location).collect();
+    let mut table = Table::new(["HOST", "DISKS ALIVE", ">USED", ">FREE"]);
+    for disks in &hosts {
+        let alive = || disks.iter().filter(|disk| disk.health == Health::Alive);
+        let sum = |bytes: fn(StorageLoad) -> u64| ByteCount(alive().filter_map(|disk| disk.load).map(bytes).sum());
+        let state = format!("{} of {}", alive().count(), disks.len());
+        table.row([&disks[0].location, &state, &sum(|load| load.chunk_bytes), &sum(|load| load.available_bytes)]);
+    }
+    if (2..nodes.len()).contains(&hosts.len()) { format!("{table}\n") } else { String::new() }
 }
 
 /// Formats a table of the versions that the nodes run. It has one row, except during an upgrade.
@@ -173,7 +188,6 @@ pub mod tests {
     use dfs_core::build::{Build, GitCommit, Version};
     use dfs_core::id::{Incarnation, NodeId, StoreId};
     use dfs_core::wire::NodeAddress;
-    use dfs_core::wire::metadata::{Health, StorageLoad};
 
     pub fn address(node: u64) -> NodeAddress {
         NodeAddress { node: NodeId(node), address: "127.0.0.1:7102".parse().unwrap() }

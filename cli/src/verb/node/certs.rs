@@ -1,8 +1,9 @@
-//! `certs`: creates, shows and revokes certificates.
+//! `certs`: creates, shows, renews and revokes certificates.
 
+mod recovery;
 mod revoke;
 
-use crate::command::connect::ClusterChoice;
+use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::lab::launcher::Shape;
@@ -12,20 +13,22 @@ use crate::view::moment::{span, utc};
 use crate::view::output::print;
 use crate::view::table::{Table, labelled};
 use clap::{Args, Subcommand};
+use dfs_client::Client;
 use dfs_client::cluster::ClusterFile;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::Revoked;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli certs ca
+  dfs-cli certs list
+  dfs-cli certs revoke 3f9c0d1e5a7b42c8960e1f2a3b4c5d6e
+  dfs-cli certs rotate --recovery-key recovery.key
   dfs-cli certs issue --role metadata --name 1
-  dfs-cli certs show certs/metadata-1.pem
-  dfs-cli certs revoke certs/storage-4.pem
 
-Whoever has ca.key can act as any node or client: keep it off the nodes.";
+A cluster from `dfs-cli init` signs and renews its certificates itself. `ca`, `issue` and `dev` are for clusters with an authority of their own. Whoever has recovery.key or ca.key can act as any node or client: keep them off the nodes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -77,25 +80,19 @@ enum CertsVerb {
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
     },
-    /// Replace all certificates and keys in a directory by new ones, except those of the authority
-    #[command(
-        after_help = "Example:\n  dfs-cli certs renew --dir certs\n\nCopy each .pem and .key that is still needed to its machine. Running nodes and mounts use them within ten seconds. The old keys stay valid until they expire or are revoked."
-    )]
-    Renew {
-        /// Number of days for which the certificates are valid
-        #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-        days: u32,
-        /// Directory with the authority and the certificates
-        #[arg(long, value_name = "DIR", default_value = "certs")]
-        dir: PathBuf,
-    },
+    /// Renew certificates now, also expired ones
+    Renew(recovery::RenewArgs),
+    /// Replace the key with which the cluster signs, and revoke the earlier ones
+    Rotate(recovery::RotateArgs),
+    /// Make an administrator with the recovery key
+    Admin(recovery::AdminArgs),
     /// Show the contents of a certificate
     #[command(after_help = "Example:\n  dfs-cli certs show certs/metadata-1.pem")]
     Show {
         /// Certificate file (PEM), or client file
         file: PathBuf,
     },
-    /// List the certificates that an authority has issued, with their keys
+    /// List the keys that the cluster or an authority has certified
     #[command(after_help = "Example:\n  dfs-cli certs list --dir /etc/dfs")]
     List {
         /// Directory of the authority [default: that of `ca` in the cluster file, or certs]
@@ -112,8 +109,17 @@ enum CertsVerb {
 
 impl CertsArgs {
     pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            CertsVerb::Renew(arguments) => arguments.run(),
+            verb => verb.run(),
+        }
+    }
+}
+
+impl CertsVerb {
+    fn run(self) -> Result<(), Failure> {
         let created = |path: &Path| format!("created {}\n", path.display());
-        runtime::run(async |world| match self.verb {
+        runtime::run(async |world| match self {
             CertsVerb::Dev { dir, metadata, storage, gateways } => {
                 let shape = Shape::new(metadata, storage)?.with_gateways(gateways)?;
                 let nodes = shape.names().map(|name| (name.role, name.id.to_string()));
@@ -131,12 +137,17 @@ impl CertsArgs {
                 let files = CertificateDirectory::new(&dir).issue(&world, role, &name, days)?;
                 print(created(&files.certificate) + &created(&files.key))
             }
-            CertsVerb::Renew { days, dir } => {
-                let paths = CertificateDirectory::new(&dir).renew(&world, days)?;
-                print(paths.iter().map(|path| format!("renewed {}\n", path.display())).collect::<String>())
-            }
+            CertsVerb::Renew(_) => unreachable!("it may change the user, so it runs before any thread"),
+            CertsVerb::Rotate(arguments) => arguments.run(&world).await,
+            CertsVerb::Admin(arguments) => arguments.run(&world).await,
             CertsVerb::Show { file } => show(&file, world.wall_clock.now()),
             CertsVerb::List { dir, cluster } => {
+                let client = ClusterArgs { choice: cluster.clone(), timeout: None }.client(&world).ok();
+                if let Some(client) =
+                    client.filter(|client| dir.is_none() && client.joining().credentials().is_renewable())
+                {
+                    return list_holders(&client).await;
+                }
                 let dir = dir.or_else(|| own_authority(&cluster)).unwrap_or_else(|| "certs".into());
                 list(&CertificateDirectory::new(&dir).list()?, world.wall_clock.now())
             }
@@ -170,6 +181,22 @@ fn list(certificates: &[CertificateSummary], now: WallTime) -> Result<(), Failur
     let mut table = Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]);
     for certificate in certificates {
         table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
+    }
+    print(table)
+}
+
+/// Lists the keys that a cluster has certified.
+async fn list_holders(client: &Client) -> Result<(), Failure> {
+    let joining = client.joining();
+    let replies = tokio::try_join!(joining.holders(), client.admin().revocations());
+    client.close().await;
+    let (mut holders, revoked) = replies?;
+    holders.sort_by_key(|(key, holder)| (holder.host.clone(), holder.node(), holder.name.clone(), *key));
+    let mut table = Table::new(["OWNER", "HOST", "KEY", "STATE"]);
+    for (key, holder) in &holders {
+        let is_revoked = revoked.contains(&Revoked::Key(*key))
+            || holder.host.is_none() && revoked.contains(&Revoked::User(holder.name.clone()));
+        table.row([holder, &holder.host.as_deref().unwrap_or("-"), key, &if is_revoked { "revoked" } else { "valid" }]);
     }
     print(table)
 }

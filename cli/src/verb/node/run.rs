@@ -9,6 +9,8 @@ mod watchdog;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime;
+use crate::machine::directory::MachineArgs;
+use crate::machine::disk;
 use crate::view::logging;
 use clap::Args;
 use daemon::Initialisation;
@@ -29,7 +31,7 @@ Examples:
   dfs-cli node gateway --config /etc/dfs/gateway.toml
   dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001
 
-Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY) or as an option. Options override the environment, which overrides the file.";
+`dfs-cli serve` runs the nodes of a machine that has joined; this command is for clusters with an authority of their own. Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY) or as an option. Options override the environment, which overrides the file.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -39,6 +41,9 @@ pub struct NodeArgs {
     /// TOML file with settings; paths in it are relative to its directory
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Take the settings from the directory of a machine; the service does this
+    #[arg(long, value_name = "DIR", hide = true, conflicts_with_all = ["config", "join", "init"], requires = "node")]
+    machine: Option<PathBuf>,
     /// Start with an empty data directory, because the node is new or its disk was replaced
     #[arg(long, conflicts_with = "init")]
     join: bool,
@@ -69,8 +74,11 @@ impl NodeArgs {
         if self.role == Role::Gateway {
             return self.run_gateway();
         }
-        let mut settings = load_settings(self.role, self.config.as_deref(), self.flags.0.clone())?;
-        settings.may_be_empty = self.join || self.init;
+        if let Some(parent) = self.end_with_parent {
+            daemon::end_with(parent)?;
+        }
+        let mut settings = self.settings(|sources| NodeSettings::load(self.role, sources))?;
+        settings.may_be_empty = self.join || self.init || disk::is_new(&settings.data);
         let initialisation = match &self.members {
             Some(_) if self.role != Role::Metadata => {
                 return Err(Failure::new(Exit::Usage, "only a metadata node can initialise a cluster"));
@@ -82,15 +90,46 @@ impl NodeArgs {
             }
             None => None,
         };
-        if let Some(parent) = self.end_with_parent {
-            daemon::end_with(parent)?;
-        }
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
         let repeats =
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
-        daemon::run(settings, initialisation, repeats, self.fault_file)
+        let (name, data) = (settings.name(), settings.data.clone());
+        daemon::run(settings, initialisation, repeats, self.fault_file).map_err(|failure| match self.machine {
+            // The nodes of a service share one log.
+            Some(_) => Failure {
+                message: format!(
+                    "{name} in {}: {}",
+                    data.display(),
+                    failure.message.replace("start the node once with --join", "run `dfs-cli disks replace`")
+                ),
+                hint: failure.hint.map(|hint| {
+                    hint.replace(
+                        daemon::JOIN_ADVICE,
+                        &format!("if it was replaced, run `dfs-cli disks replace {name}`"),
+                    )
+                }),
+                ..failure
+            },
+            None => failure,
+        })
+    }
+
+    /// Reads the settings from the directory of the machine, or else from the file, the environment and the options.
+    fn settings<T>(&self, parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>) -> Result<T, Failure> {
+        if self.machine.is_none() {
+            return load(self.config.as_deref(), self.flags.0.clone(), parse);
+        }
+        // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
+        let _ = rustix::thread::set_name(c"dfs-cli");
+        let directory = MachineArgs { dir: self.machine.clone() }.open()?;
+        let file = directory.read()?;
+        let node = file.nodes_of(self.role).find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
+        directory.settings(
+            (&file, node.ok_or_else(|| Failure::new(Exit::NotFound, "this machine has no such node"))?),
+            parse,
+        )
     }
 
     fn run_gateway(self) -> Result<(), Failure> {
@@ -99,7 +138,7 @@ impl NodeArgs {
                 Failure::new(Exit::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );
         }
-        let settings = load(self.config.as_deref(), self.flags.0, GatewaySettings::load)?;
+        let settings = self.settings(GatewaySettings::load)?;
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }

@@ -153,6 +153,49 @@ pub enum EventDetails {
         /// The new format level.
         level: u16,
     },
+    /// An administrator made an invitation. The kind is `access`.
+    Invited {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the invitation.
+        invitation: String,
+        /// What it is for, such as `storage` or `user alice`.
+        role: String,
+        /// How often it can be used.
+        uses: u32,
+    },
+    /// An administrator revoked an invitation. The kind is `access`.
+    InvitationRevoked {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the invitation.
+        invitation: String,
+    },
+    /// A user or host joined, or a host added disks. The kind is `access`.
+    Joined {
+        /// The user or host, such as `client alice` or `host oak`.
+        holder: String,
+        /// The id of its key.
+        key: String,
+        /// Number of new nodes.
+        nodes: u32,
+        /// The id of the invitation, if one was used.
+        invitation: Option<String>,
+    },
+    /// A host was removed. The kind is `node`.
+    HostRemoved {
+        /// Who has removed it.
+        by: String,
+        /// The name of the host.
+        host: String,
+    },
+    /// An administrator gave the cluster a new key to sign certificates with. The kind is `access`.
+    IssuerSet {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the key.
+        key: String,
+    },
     /// An administrator added a user. The kind is `access`.
     UserAdded {
         /// The name in the certificate of the administrator.
@@ -380,6 +423,18 @@ impl From<&Decision> for EventDetails {
             }
             Decision::BucketRemoved { by, place } => EventDetails::BucketRemoved { by, bucket: place.to_string() },
             Decision::BucketLimitSet { by, user, buckets } => EventDetails::BucketLimitSet { by, user, buckets },
+            Decision::Invited { by, invitation, role, uses } => {
+                EventDetails::Invited { by, invitation: invitation.to_string(), role: role.to_string(), uses }
+            }
+            Decision::InvitationRevoked { by, invitation } => {
+                EventDetails::InvitationRevoked { by, invitation: invitation.to_string() }
+            }
+            Decision::Joined { holder, key, nodes, invitation } => {
+                let invitation = invitation.map(|id| id.to_string());
+                EventDetails::Joined { holder: holder.to_string(), key: key.to_string(), nodes, invitation }
+            }
+            Decision::HostRemoved { by, host } => EventDetails::HostRemoved { by, host },
+            Decision::IssuerSet { by, key } => EventDetails::IssuerSet { by, key: key.to_string() },
             Decision::LevelRaised { by, level } => EventDetails::LevelRaised { by, level: level.0 },
             Decision::UnknownChunksDiscarded { by } => EventDetails::UnknownChunksDiscarded { by },
         }

@@ -145,7 +145,7 @@ pub fn find_open(
 /// Checks the storage nodes that the leader has chosen for a group. Returns them with the current generations of their
 /// stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
 pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<Vec<PlacedNode>, MetadataError> {
-    let needed = write_quorum(replication);
+    let needed = write_quorum(tx.counters.possible_copies(replication));
     if nodes.len() < usize::from(needed) {
         return Err(Refusal::TooFewNodes { needed, available: u32::try_from(nodes.len()).unwrap_or(u32::MAX) }.into());
     }

@@ -56,8 +56,11 @@ impl ReportedChunk {
         ReportedChunk { index: report.chunk.index, epoch, length, checksum, holders }
     }
 
-    fn has_quorum(&self, replication: u8) -> bool {
-        self.holders.len() >= usize::from(write_quorum(replication))
+    /// A placement from the time when the cluster had one disk needs only that one. The commit checks the present quorum.
+    fn has_quorum(&self, group: &GroupRecord, replication: u8) -> bool {
+        let placed = group.placements().iter().find(|placement| placement.epoch == self.epoch);
+        let placed = placed.map_or(usize::MAX, |placement| placement.nodes.len());
+        self.holders.len() >= placed.min(write_quorum(replication).into())
     }
 
     /// Returns true if the chunk is already recorded in the epoch of this report.
@@ -148,7 +151,7 @@ pub fn take(
         let mut is_new = false;
         for chunk in &report.chunks {
             let told = ReportedChunk::by_client(report.epoch, chunk);
-            if !told.has_quorum(record.copies()) {
+            if !told.has_quorum(&group, record.copies()) {
                 return Err(Refusal::BadReport.into());
             }
             if told.is_known(&group) {
@@ -209,7 +212,7 @@ fn take_late(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) ->
     if !told.is_of_primary(&group, reporter) {
         return Ok(());
     }
-    let (length, has_quorum) = (record.chunk_length(told.index), told.has_quorum(record.copies()));
+    let (length, has_quorum) = (record.chunk_length(told.index), told.has_quorum(&group, record.copies()));
     let taken = match &mut record.state {
         _ if told.is_known(&group) && group.is_closed() => return Ok(()),
         _ if told.is_known(&group) => told.merge(&mut group, length),

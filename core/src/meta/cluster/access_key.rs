@@ -52,7 +52,13 @@ impl SecretRecord {
         SecretRecord {
             tokens,
             keys: KeySecret(KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster")),
+            issuer: None,
         }
+    }
+
+    /// Returns the secrets of the state. One that is being restored from a backup may have none.
+    pub fn read(view: &dyn StateReader) -> Result<SecretRecord, StateError> {
+        Ok(SECRETS.get(view, ())?.unwrap_or_else(|| SecretRecord::new(TokenSecret::HIDDEN)))
     }
 
     /// Returns the secrets after a recovery. Access keys keep working if the restored state has their real secret.
@@ -133,7 +139,6 @@ pub fn import(tx: &mut Transaction<'_>, &ImportKeySecret { secret }: &ImportKeyS
     if !keys.iter().any(|(_, key)| key.fingerprint == fingerprint) {
         return Err(Refusal::NotFound.into());
     }
-    let tokens = tx.get(SECRETS, ())?.map_or(TokenSecret::HIDDEN, |secrets| secrets.tokens);
-    tx.put(SECRETS, (), &SecretRecord { tokens, keys: secret });
+    tx.put(SECRETS, (), &SecretRecord { keys: secret, ..SecretRecord::read(&tx.state)? });
     Ok(())
 }

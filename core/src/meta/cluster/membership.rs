@@ -6,6 +6,7 @@ use crate::format::FormatLevel;
 use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
 use crate::limit::REPLICATION_MAX;
 use crate::location::{Domains, Location};
+use crate::maintenance;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
 use crate::meta::state::{CLUSTER, NODES, SECRETS, Transaction};
 use crate::meta::table::MetadataError;
@@ -112,6 +113,10 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     let mode = known.map(|known| known.mode);
     let is_new = mode.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
+    if tx.counters.has_one_disk && tx.counters.storage_nodes > 1 {
+        tx.counters.has_one_disk = false;
+        tx.counters.losses += 1;
+    }
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
     tx.put(
@@ -145,16 +150,7 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
         let replication = tx.cluster()?.settings.replication;
         let others = query::all_nodes(&tx.state)?.into_iter().filter(|other| other.node != node && other.mode.stays());
         let others: Vec<Domains> = others.map(|other| other.location.domains()).collect();
-        let left = others.len();
-        if left < usize::from(replication) {
-            return Err(Refusal::NodeNeeded { replication, left: u32::try_from(left).unwrap_or(u32::MAX) }.into());
-        }
-        // A drain would stop uploads, and bring the copies closer together than an acknowledgement allows.
-        if let Some(shortage) =
-            query::quorum(&tx.state, replication)?.shortage(&others).filter(|_| mode == NodeMode::Draining)
-        {
-            return Err(Refusal::DomainNeeded(shortage).into());
-        }
+        maintenance::check_left(replication, query::quorum(&tx.state, replication)?, &others, mode)?;
     }
     let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
     match (record.mode, mode) {

@@ -14,7 +14,8 @@ use std::time::Duration;
 /// Returns the durable copies that a chunk with `replication` copies needs now for an acknowledgement.
 pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
     let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
-    Ok(WriteQuorum::new(replication, counters(view)?.domains, &settings))
+    let counters = counters(view)?;
+    Ok(WriteQuorum::new(counters.possible_copies(replication), counters.domains, &settings))
 }
 
 /// Returns the record of a storage node, or `None` if the node has never registered.

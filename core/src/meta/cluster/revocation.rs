@@ -3,11 +3,12 @@
 //! The list only grows. So a node that has its first entries needs only the rest, and two lists can be merged in any order.
 //! Removed storage nodes are not in it: their records bar them.
 
+use super::issuer;
 use crate::id::KeyId;
 use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
 use crate::meta::state::{REVOCATIONS, REVOKED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::Revoked;
+use crate::model::{JoinRefusal, Revoked};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -56,12 +57,19 @@ pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Resul
     }
     if key == sender {
         return Err(Refusal::OwnAccess.into());
+    } else if issuer::issuers(&tx.state)?.last().is_some_and(|issuer| issuer.id == key) {
+        return Err(JoinRefusal::IssuerInUse.into());
     }
     revoke(tx, &Revoked::Key(key))
 }
 
 /// Adds the entries that the list lacks, and returns their number.
 pub fn record(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
+    for entry in &command.entries {
+        if let Revoked::Member(node) = entry {
+            issuer::expose(tx, *node)?;
+        }
+    }
     command.entries.iter().map(|revoked| revoke(tx, revoked).map(u64::from)).sum()
 }
 

@@ -103,7 +103,7 @@ fn group(
     let ids: Vec<NodeId> = nodes.iter().map(|placed| placed.node).collect();
     let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
     let holders: BTreeSet<NodeId> = chunk.holders.iter().copied().collect();
-    if holders.len() < usize::from(write_quorum(replication)) {
+    if holders.len() < usize::from(write_quorum(tx.counters.possible_copies(replication))) {
         return Err(Refusal::CopiesLost.into());
     }
     let placed = group.current().select(holders).ok_or(Refusal::BadReport)?;

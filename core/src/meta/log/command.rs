@@ -19,6 +19,9 @@ use crate::meta::blob::report::RecordCopies;
 use crate::meta::cluster::access_key::{self, AddAccessKey};
 use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::history::ConfirmPosition;
+use crate::meta::cluster::host::{self, Enrol, Enrolment};
+use crate::meta::cluster::invitation::{self, AddInvitation};
+use crate::meta::cluster::issuer::{self, RecordHolder};
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
 use crate::meta::cluster::request::RecordRequest;
 use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
@@ -47,9 +50,10 @@ use crate::model::{
     ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed,
     CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, Home, ImportKeySecret, KeySecret, ListEntry,
-    MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, Purge, Purged, PutDirectory,
-    RaiseLevel, RemoveBucket, RemoveDirectory, RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, SetAttributes,
-    SetBucketLimit, SetClaim, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
+    MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged,
+    PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
+    RevokeAccessKey, RevokeInvitation, SetAttributes, SetBucketLimit, SetClaim, SetIssuer, SetMembership, SetNodeMode,
+    SetNote, SetQuota, SetReplication, StoredObject,
 };
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
@@ -191,6 +195,12 @@ commands! {
     once       AbortMultipart  => (),              multipart::abort;
     repeatable ExpireObjects   => (),              lifecycle::expire;
     once       RaiseLevel      => bool,            upgrade::raise;
+    once       SetIssuer       => (),              issuer::set;
+    repeatable RecordHolder    => (),              issuer::record_holder;
+    repeatable AddInvitation   => bool,            invitation::add;
+    repeatable RevokeInvitation => bool,           invitation::revoke;
+    repeatable Enrol           => Enrolment,       host::enrol;
+    once       RemoveHost      => (),              host::remove;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -226,6 +236,7 @@ impl Command {
         match self {
             Command::Initialise(Initialise { secret, .. }) => *secret = TokenSecret::HIDDEN,
             Command::ImportKeySecret(ImportKeySecret { secret }) => *secret = KeySecret::HIDDEN,
+            Command::SetIssuer(SetIssuer { key, .. }) => *key = PrivateKey::HIDDEN,
             _ => {}
         }
     }
@@ -243,6 +254,7 @@ impl Command {
             Command::ReclaimSpace(_) | Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
+            Command::Enrol(Enrol { nodes, .. }) => nodes.len(),
             Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
             Command::DeleteObjects(DeleteObjects { objects, .. }) => objects.len(),
             Command::CompleteMultipart(CompleteMultipart { parts, .. }) => parts.len(),
@@ -329,6 +341,16 @@ impl fmt::Display for Command {
                 write!(f, "expire {} versions and {} uploads in the bucket #{bucket}", versions.len(), uploads.len())
             }
             Command::RaiseLevel(RaiseLevel { level }) => write!(f, "raise the format level to {level}"),
+            Command::SetIssuer(SetIssuer { id, .. }) => write!(f, "sign with the key {id}"),
+            Command::RecordHolder(RecordHolder { key, holder }) => write!(f, "record the key {key} of {holder}"),
+            Command::AddInvitation(AddInvitation { info, .. }) => {
+                write!(f, "add the invitation {} for {} ({} uses)", info.key, info.role, info.uses)
+            }
+            Command::RevokeInvitation(RevokeInvitation { key }) => write!(f, "revoke the invitation {key}"),
+            Command::Enrol(Enrol { sender, holder, nodes, .. }) => {
+                write!(f, "enrol the key {holder} and {} nodes for the key {sender}", nodes.len())
+            }
+            Command::RemoveHost(RemoveHost { name }) => write!(f, "remove the host {name:?}"),
             Command::SetNote(SetNote { user, note }) => write!(f, "set the note of {user:?} to {note}"),
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),

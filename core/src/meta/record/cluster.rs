@@ -128,7 +128,7 @@ impl Caller {
             Role::Client => Caller::Client(name.to_owned()),
             Role::Admin => Caller::Admin(name.to_owned()),
             Role::Metadata => Caller::Admin(format!("{role}/{name}")),
-            Role::Storage | Role::Gateway => Caller::Client(format!("{role}/{name}")),
+            Role::Storage | Role::Gateway | Role::Host | Role::Joiner => Caller::Client(format!("{role}/{name}")),
         }
     }
 

@@ -35,6 +35,8 @@ pub struct Counters {
     pub versioned_buckets: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
+    /// True if the cluster was founded with one disk, and has never had a second one. A write then needs one copy.
+    pub has_one_disk: bool,
     /// Number of entries in the revocation list.
     pub revocations: u64,
     /// Number of zones, racks and hosts that these nodes are in.
@@ -83,6 +85,12 @@ pub struct ReservedIds {
 }
 
 impl Counters {
+    /// Returns the number of copies of which a write needs a majority, if its file should have `replication`.
+    #[must_use]
+    pub fn possible_copies(&self, replication: u8) -> u8 {
+        if self.has_one_disk { 1 } else { replication }
+    }
+
     /// Returns the ranges of reserved ids with which files can still be stored.
     pub fn reserved_now(&self) -> impl Iterator<Item = &ReservedIds> {
         self.reserved.iter().filter(|reserved| self.time <= reserved.until)
@@ -111,6 +119,7 @@ impl Default for Counters {
             open_uploads: 0,
             versioned_buckets: 0,
             storage_nodes: 0,
+            has_one_disk: false,
             revocations: 0,
             domains: [0; 3],
             request_bytes: 0,

@@ -4,7 +4,7 @@ use super::MarkedDirectories;
 use crate::id::InodeId;
 use crate::model::{
     AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock, ObjectProperties,
-    Principal, Rights,
+    Principal, PrivateKey, Rights,
 };
 use crate::time::{ClusterTime, FileTime};
 use crate::token::TokenSecret;
@@ -111,4 +111,6 @@ pub struct SecretRecord {
     pub tokens: TokenSecret,
     /// The secrets of access keys are derived from this one.
     pub keys: KeySecret,
+    /// The key with which the cluster signs certificates, if it does.
+    pub issuer: Option<PrivateKey>,
 }

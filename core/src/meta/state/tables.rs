@@ -3,15 +3,18 @@
 //! A row of the list has the number of a table, its name, its type, and the variant of [`StateRecord`] for its rows. The
 //! number of a released table never changes. The Raft engine uses the keys from [`ENGINE_TABLES`] on.
 
-use crate::id::{BlobNumber, CommitNumber, InodeId, NodeId, RequestId, SessionId, UploadNonce};
+use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
-    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, IndexedGrant, InodeRecord,
-    InodeReservation, KeptVersion, MultipartRecord, NodeRecord, OldVersion, ReceiptRecord, RequestRecord, Resource,
-    SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, HostRecord, IndexedGrant,
+    InodeRecord, InodeReservation, IssuerRecord, KeptVersion, MultipartRecord, NodeRecord, OldVersion, ReceiptRecord,
+    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
+    UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
-use crate::model::{BucketInfo, Event, MultipartId, PartInfo, Principal, Quota, Revoked, Rights};
+use crate::model::{
+    BucketInfo, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
+};
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
 use crate::repair::{GroupId, RecordedNeed};
@@ -80,6 +83,8 @@ tables! {
     0x0A REVOCATIONS: Table<u64, Revoked> => Revocation;
     /// The entries of that list, to look them up.
     0x0B REVOKED: Table<Revoked, ()> => Revoked;
+    /// The intermediate authorities of a cluster that signs certificates.
+    0x0C ISSUER: Table<(), IssuerRecord> => Issuer;
 
     /// The names in each directory. That of a directory ends with a slash, so that a depth-first walk finds files in the
     /// bytewise order of their whole names: `a!`, then `a/b`, then `a0`.
@@ -186,6 +191,15 @@ tables! {
     0x77 ENDED_MULTIPARTS: Queue<MultipartId> => EndedMultipart;
     /// The parts from which a version was made, by the commit that created it.
     0x78 VERSION_PARTS: Table<(CommitNumber, u32), PartInfo> => VersionPart;
+
+    /// The invitations, by their keys. Expired ones stay until the next one is made.
+    0x80 INVITATIONS: Table<KeyId, InvitationInfo> => Invitation;
+    /// The keys whose certificates the cluster renews.
+    0x81 HOLDERS: Table<KeyId, KeyHolder> => Holder;
+    /// The machines that have joined, by name.
+    0x82 HOSTS: Table<String, HostRecord> => Host;
+    /// The last number that a host or node has got, by the name of its role.
+    0x83 LAST_NUMBERS: Table<String, u64> => LastNumber;
 }
 
 macro_rules! versions {
@@ -206,17 +220,21 @@ versions! {
     ClusterRecord: 2;
     ClusterTime: 1;
     CommitNumber: 1;
-    Counters: 4;
+    Counters: 5;
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
+    HostRecord: 1;
     IndexedGrant: 1;
     InodeId: 1;
     InodeRecord: 3;
     InodeReservation: 2;
+    InvitationInfo: 1;
+    IssuerRecord: 1;
     FreedBlob: 1;
     KeptVersion: 1;
+    KeyHolder: 1;
     LogPosition: 1;
     MultipartId: 1;
     MultipartRecord: 1;
@@ -229,7 +247,7 @@ versions! {
     RequestRecord: 2;
     Revoked: 1;
     Rights: 1;
-    SecretRecord: 2;
+    SecretRecord: 3;
     SessionRecord: 2;
     SettingsRecord: 1;
     TrashKey: 1;

@@ -1,6 +1,6 @@
 //! Errors of the metadata state machine.
 
-use crate::model::BucketRefusal;
+use crate::model::{BucketRefusal, JoinRefusal};
 use crate::refusal::Refusal;
 
 /// Error of a request to the metadata state machine.
@@ -35,6 +35,12 @@ pub struct DamagedRecord {
     pub table: &'static str,
     /// The key of the damaged record.
     pub key: Vec<u8>,
+}
+
+impl From<JoinRefusal> for MetadataError {
+    fn from(refusal: JoinRefusal) -> MetadataError {
+        Refusal::from(refusal).into()
+    }
 }
 
 impl From<BucketRefusal> for MetadataError {

@@ -111,6 +111,7 @@ ids!(BlobNumber(u64), InodeId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(
 ids!(CommitNumber(u64), MultipartId(u64), RequestId(u128), SessionId(u64), UploadNonce(u128));
 
 stored_as! {
+    KeyId: u128, |key| u128::from_be_bytes(key.0), |number| Some(KeyId(number.to_be_bytes()));
     u32: u64, |number| (*number).into(), |number| number.try_into().ok();
     String: NameBytes, |text| text.into(), |bytes| String::from_utf8(bytes.to_vec()).ok();
     bool: u64, |flag| (*flag).into(), |number| (number <= 1).then_some(number == 1);

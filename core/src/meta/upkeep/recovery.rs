@@ -9,7 +9,7 @@ use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId,
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::blob::freed;
 use crate::meta::cluster::event::RecordEvents;
-use crate::meta::cluster::{event, query};
+use crate::meta::cluster::{event, host, query};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::inode::{reservation, usage};
@@ -53,6 +53,7 @@ pub fn begin_history(
     let mut record = tx.cluster()?;
     reservation::end_all(&mut tx)?;
     lifetime::end_all(&mut tx)?;
+    host::forget_recent(&mut tx)?;
     let counters = &mut tx.counters;
     let first = counters.next_blob;
     let next = |id: u64| (id + SKIPPED_IDS).max(history.number() * IDS_PER_SECOND);

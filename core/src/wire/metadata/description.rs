@@ -2,7 +2,7 @@
 
 use super::MemberFault;
 use crate::build::Build;
-use crate::id::{ClusterIdentity, NodeId, Role};
+use crate::id::{ClusterIdentity, KeyId, NodeId, Role};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -37,6 +37,8 @@ pub struct NodeDescription {
     pub uptime_ms: u64,
     /// When the certificate of the node expires.
     pub certificate_expires: WallTime,
+    /// The key of the intermediate authority that has signed that certificate, if there is one.
+    pub issuer: Option<KeyId>,
     /// The actors (components that restart after a failure) of the node, in the order in which they start.
     pub actors: Vec<ActorInfo>,
     /// The memory and CPU time that the node's process uses, if the operating system reports them.

@@ -1,6 +1,7 @@
 //! A client that sends single requests of the protocol, without retries.
 
 use super::*;
+use dfs_core::wire::metadata::{DescribeNode, Health};
 
 /// Returns the key of a request to a cluster that has just been created.
 pub(super) fn key(id: u128) -> RequestKey {
@@ -32,10 +33,14 @@ impl TestClient {
     pub(super) async fn wait_for_storage(&self, count: usize) {
         let end = Instant::now() + PATIENCE;
         loop {
-            let alive = |page: NodePage| {
-                page.storage.iter().filter(|node| node.health == dfs_core::wire::metadata::Health::Alive).count()
-            };
-            if self.call(&ListNodes { after: None }).await.map_or(0, alive) == count {
+            // The leader counts a node as alive before that has stored its key.
+            let (page, mut ready): (Result<NodePage, _>, _) = (self.call(&ListNodes { after: None }).await, 0);
+            for node in page.iter().flat_map(|page| &page.storage).filter(|node| node.health == Health::Alive) {
+                let to = Destination { address: node.address.address, role: Role::Storage, node: None };
+                let described = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, end).await;
+                ready += usize::from(described.is_ok_and(|node| node.ready));
+            }
+            if ready == count {
                 return;
             }
             assert!(Instant::now() < end, "{count} storage nodes are alive in time");

@@ -3,21 +3,27 @@
 use crate::command::build;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
-use crate::command::runtime::block_on;
+use crate::command::runtime;
+use crate::machine::directory::{MachineArgs, MachineDirectory};
+use crate::machine::disk;
+use crate::machine::recovery_key::{RecoveryKey, with_node};
 use crate::verb::node::run::{load_settings, unusable};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_core::id::{NodeName, Role};
-use dfs_nodes::settings::MetricsListen;
+use dfs_nodes::settings::{MetricsListen, NodeSettings};
 use dfs_nodes::{Environment, RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli meta recover --config /etc/dfs/node.toml --dry-run
+  dfs-cli meta recover --dry-run
+  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
+  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from /mnt/disk1/backups
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3
-  dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3 --from /srv/dfs/storage-2/backups
 
 Use this only if most metadata nodes have lost their disks for good, or if `dfs-cli status` says that the metadata is an old copy. Otherwise start them again: the cluster continues when a majority is there.
 
@@ -35,9 +41,14 @@ A backup does not contain the secret behind S3 access keys. After a restore with
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// TOML file with the settings of this metadata node
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    /// The root key that `dfs-cli init` has written; the cluster gets a new signing key from it
+    #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
+    recovery_key: Option<PathBuf>,
+    #[command(flatten)]
+    machine: MachineArgs,
+    /// For a node that does not run in the service: TOML file with its settings
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "recovery_key"])]
+    config: Option<PathBuf>,
     /// Backup to restore: a file, or the directory `backups` of a storage node
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
@@ -51,8 +62,7 @@ pub struct RecoverArgs {
 
 impl RecoverArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let mut settings = load_settings(Role::Metadata, Some(&self.config), Vec::new())?;
-        settings.metrics_listen = MetricsListen::Off;
+        let root = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
             Some(path) => find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
             None if self.dry_run => RecoverySource::DryRun,
@@ -60,7 +70,13 @@ impl RecoverArgs {
         };
         self.lost.iter().copied().try_for_each(super::check_role)?;
         let lost = self.lost.iter().map(|node| node.id).collect();
-        block_on(async {
+        let machine = self.config.is_none().then(|| self.machine.open()).transpose()?;
+        runtime::run(async |world| {
+            let mut settings = match &machine {
+                Some(directory) => self.machine_settings(&world, directory, root.as_ref())?,
+                None => load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?,
+            };
+            settings.metrics_listen = MetricsListen::Off;
             let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
             let scope = environment.world.scope.clone();
             let recovered = dfs_nodes::recover(&settings, environment, source, lost).await;
@@ -72,15 +88,62 @@ impl RecoverArgs {
             let (recovered, node) = (recovered.map_err(explain)?, NodeName::metadata(settings.node));
             if self.dry_run {
                 show(&recovered, node);
-            } else {
-                report(&recovered, node);
+                return Ok(());
             }
+            report(&recovered);
+            if let Some(directory) = &machine {
+                disk::label(&settings.data, node, directory.read()?.cluster)?;
+            }
+            if let Some(root) = &root {
+                set_issuer(&world, root, settings)
+                    .await
+                    .map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`"))?;
+            }
+            advise(&recovered, node, machine.is_some());
             if self.from.is_some() {
                 note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
             }
             Ok(())
         })
     }
+
+    /// Returns the settings of this machine's metadata node. With the root key, it first gets valid certificates.
+    fn machine_settings(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        root: Option<&RecoveryKey>,
+    ) -> Result<NodeSettings, Failure> {
+        let file = directory.read()?;
+        let Some(node) = file.nodes_of(Role::Metadata).next() else {
+            return Err(Failure::new(Exit::Usage, "this machine has no metadata node")
+                .hint("run this on a machine that had one"));
+        };
+        if !self.dry_run && directory.lock_service()?.is_none() {
+            return Err(Failure::new(Exit::Refused, "the service is running").hint("stop it first: systemctl stop dfs"));
+        }
+        match root {
+            Some(root) => root.renew_machine(world, directory, &file)?,
+            None if self.from.is_some() => {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "a backup lacks the key with which the cluster signs certificates",
+                )
+                .hint("add --recovery-key FILE"));
+            }
+            None => {}
+        }
+        directory.settings((&file, node), |sources| NodeSettings::load(Role::Metadata, sources))
+    }
+}
+
+/// Runs the recovered node for a moment, and gives it a new issuer.
+async fn set_issuer(world: &World, root: &RecoveryKey, settings: NodeSettings) -> Result<(), Failure> {
+    with_node(settings, async |node| {
+        let admin = root.admin(world, "recovery", OwnKey::generate(world), vec![node.address().into()])?;
+        Ok(admin.joining().set_issuer(&root.new_issuer(world)?).await?)
+    })
+    .await
 }
 
 fn explain(error: RecoveryError) -> Failure {
@@ -110,8 +173,8 @@ fn show(found: &RecoveredState, node: NodeName) {
     }
 }
 
-fn report(recovered: &RecoveredState, node: NodeName) {
-    let RecoveredState { last, files, uploads, others, log_damaged, silent_storage } = recovered;
+fn report(recovered: &RecoveredState) {
+    let RecoveredState { last, files, uploads, log_damaged, silent_storage, .. } = recovered;
     note(format_args!("recovered {} as of log entry {}", count(*files, "file", "files"), last.index));
     note(
         "changes after this entry are lost: newer files are missing, and files that were deleted or moved since are back",
@@ -126,7 +189,19 @@ fn report(recovered: &RecoveredState, node: NodeName) {
         let silent = count(*silent_storage as u64, "storage node", "storage nodes");
         note(format_args!("{silent} did not respond; check with `dfs-cli status` that all accept this recovery"));
     }
-    let others: Vec<String> = others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
+}
+
+fn advise(recovered: &RecoveredState, node: NodeName, has_service: bool) {
+    let others: Vec<String> = recovered.others.iter().map(|other| NodeName::metadata(other.node).to_string()).collect();
+    if has_service {
+        note("now start the service");
+        for other in others {
+            note(format_args!(
+                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks replace {other}"
+            ));
+        }
+        return;
+    }
     note(format_args!("now start {node}"));
     if !others.is_empty() {
         note(format_args!(

@@ -1,4 +1,4 @@
-//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take a storage node out of service, and back.
+//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service, and back.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -10,7 +10,7 @@ use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_client::{Client, DrainProgress, FileName};
-use dfs_core::id::{NodeName, Role};
+use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
@@ -25,6 +25,7 @@ const PAUSE_SHARE: u32 = 9;
 const DRAIN_EXAMPLES: &str = "\
 Examples:
   dfs-cli drain storage-4 && dfs-cli nodes remove storage-4
+  dfs-cli drain --host oak
   dfs-cli drain storage-4 --cancel
 
 The drain continues if this command is interrupted. Run it again to see the progress.";
@@ -32,15 +33,17 @@ The drain continues if this command is interrupted. Run it again to see the prog
 const MAINTENANCE_EXAMPLES: &str = "\
 Examples:
   dfs-cli maintenance storage-2 --for 1h
+  dfs-cli maintenance --host oak --for 20min
   dfs-cli maintenance storage-2 --cancel
 
 The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.";
 
 const REMOVE_EXAMPLES: &str = "\
-Example:
+Examples:
   dfs-cli nodes remove storage-4
+  dfs-cli nodes remove --host oak
 
-The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed.";
+The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed. With --host, all keys of a machine that has joined are revoked too, for good.";
 
 const ACTIVATE_EXAMPLES: &str = "\
 Example:
@@ -51,8 +54,14 @@ The copies of a removed node count again when it has read them back, from ten mi
 #[derive(Args, Debug)]
 struct NodeArgs {
     /// Storage node, such as storage-2
-    #[arg(value_parser = parse_storage_node)]
-    node: NodeName,
+    #[arg(value_parser = parse_storage_node, required_unless_present_any = ["host", "zone"])]
+    node: Option<NodeName>,
+    /// All storage nodes of this host
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    host: Option<String>,
+    /// All storage nodes of this zone
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    zone: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -105,92 +114,172 @@ pub struct ActivateArgs {
 
 pub fn parse_storage_node(text: &str) -> Result<NodeName, &'static str> {
     let name = text.parse().ok().filter(|name: &NodeName| name.role == Role::Storage);
-    name.ok_or("name a storage node, such as storage-2; for metadata nodes see `dfs-cli meta`")
+    name.ok_or("name a storage node, such as storage-2, or use --host or --zone; for metadata nodes see `dfs-cli meta`")
 }
 
 impl NodeArgs {
-    fn run(&self, command: impl AsyncFnOnce(&Client, NodeName) -> Result<(), Failure>) -> Result<(), Failure> {
-        run_with_client(|world| self.cluster.client(world), async |_, client| command(client, self.node).await)
+    fn run(&self, command: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+        run_with_client(|world| self.cluster.client(world), async |_, client| command(client).await)
     }
+
+    /// Returns the chosen nodes. Fails if there is none.
+    async fn nodes(&self, client: &Client) -> Result<Vec<StorageNodeInfo>, Failure> {
+        if let Some(node) = self.node {
+            return Ok(vec![find(client, node).await?]);
+        }
+        let fits = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
+        let mut nodes = client.admin().nodes().await?.storage;
+        nodes.retain(|info| fits(&self.host, &info.location.host) && fits(&self.zone, &info.location.zone));
+        if nodes.is_empty() {
+            let kind = if self.host.is_some() { "on this host" } else { "in this zone" };
+            return Err(Failure::new(Exit::NotFound, format_args!("there is no storage node {kind}"))
+                .hint("`dfs-cli nodes` shows their locations"));
+        }
+        Ok(nodes)
+    }
+}
+
+fn names_of(nodes: &[StorageNodeInfo]) -> Vec<NodeName> {
+    nodes.iter().map(|info| NodeName::storage(info.address.node)).collect()
 }
 
 impl DrainArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.target.run(async |client, node| {
-            find(client, node).await?;
+        self.target.run(async |client| {
+            let nodes = names_of(&self.target.nodes(client).await?);
             if self.cancel {
-                return activate(client, node).await;
+                return activate(client, &nodes).await;
             }
-            client.admin().set_node_mode(node.id, NodeMode::Draining).await?;
-            note(format_args!("{node} is draining, and is not chosen for new chunks"));
-            if self.no_wait { Ok(()) } else { follow_drain(client, node).await }
+            begin_drains(client, &nodes).await?;
+            for node in nodes.into_iter().filter(|_| !self.no_wait) {
+                follow_drain(client, node).await?;
+                note(format_args!(
+                    "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
+                ));
+            }
+            Ok(())
         })
     }
 }
 
+/// Begins to drain all these nodes, or none.
+pub async fn begin_drains(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
+    client.admin().begin_drains(&nodes.iter().map(|node| node.id).collect::<Vec<_>>()).await?;
+    nodes.iter().for_each(|node| note(format_args!("{node} is draining, and is not chosen for new chunks")));
+    Ok(())
+}
+
 impl MaintenanceArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.target.run(async |client, node| {
-            if find(client, node).await?.mode == NodeMode::Draining {
+        self.target.run(async |client| {
+            let nodes = self.target.nodes(client).await?;
+            if let Some(node) = names_of(&nodes)
+                .into_iter()
+                .zip(&nodes)
+                .find_map(|(name, info)| (info.mode == NodeMode::Draining).then_some(name))
+            {
                 return Err(Failure::new(Exit::Refused, format_args!("{node} is draining"))
                     .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
             }
             if self.cancel {
-                return activate(client, node).await;
+                return activate(client, &names_of(&nodes)).await;
             }
-            if self.force {
-                let until = client.admin().status().await?.cluster_time.plus(self.time);
-                client.admin().set_node_mode(node.id, NodeMode::Maintenance { until }).await?;
-            } else {
-                client.admin().begin_maintenance(node.id, self.time).await?;
+            for (place, info) in nodes.iter().enumerate() {
+                if let Err(failure) = self.begin(client, info.address.node).await {
+                    for begun in &nodes[..place] {
+                        client.admin().set_node_mode(begun.address.node, begun.mode).await?;
+                    }
+                    return Err(failure);
+                }
             }
-            note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
+            for node in names_of(&nodes) {
+                note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
+            }
             Ok(())
         })
+    }
+
+    async fn begin(&self, client: &Client, node: NodeId) -> Result<(), Failure> {
+        if !self.force {
+            return Ok(client.admin().begin_maintenance(node, self.time).await?);
+        }
+        let until = client.admin().status().await?.cluster_time.plus(self.time);
+        Ok(client.admin().set_node_mode(node, NodeMode::Maintenance { until }).await?)
     }
 }
 
 impl RemoveArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.target.run(async |client, node| {
-            let mut example = String::new();
-            let remember = |file: FileAtRisk| {
-                if file.totals.unavailable > 0 {
-                    example = format!(", such as of {}", describe(file.kind, &file.name));
-                }
+        self.target.run(async |client| {
+            let host = self.target.host.as_ref().filter(|_| client.joining().credentials().is_renewable());
+            let nodes = match self.target.nodes(client).await {
+                // The host may have had only a gateway, or its nodes were removed before.
+                Err(failure) if failure.exit == Exit::NotFound && host.is_some() => Vec::new(),
+                nodes => names_of(&nodes?),
             };
-            let left = client.admin().count_copies(Some(node.id), remember).await?;
-            let info = find(client, node).await?;
-            let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
-            if info.health != Health::Dead && !is_drained {
-                return Err(Failure::new(Exit::Refused, format_args!("{node} is neither dead nor drained"))
-                    .hint(format_args!("run `dfs-cli drain {node}` first")));
+            let mut losses = Vec::new();
+            for node in &nodes {
+                losses.push(self.check(client, *node).await?);
             }
-            let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
-            if left.unavailable > 0 && !self.force {
-                return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}")).hint(
-                    "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
+            client
+                .admin()
+                .check_retirement(&nodes.iter().map(|node| node.id).collect::<Vec<_>>(), NodeMode::Removed)
+                .await?;
+            for (node, lost) in nodes.into_iter().zip(losses) {
+                client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
+                note(format_args!(
+                    "removed {node}{}",
+                    lost.map(|only| format!(", and with it {only}")).unwrap_or_default()
                 ));
             }
-            client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
-            match left.unavailable {
-                0 => note(format_args!("removed {node}")),
-                _ => note(format_args!("removed {node}, and with it {only}")),
+            if let Some(host) = host {
+                client.joining().remove_host(host).await?;
+                note(format_args!("removed the host {host}, and revoked its keys"));
             }
             Ok(())
         })
+    }
+
+    /// Fails unless a node may be removed. Describes the chunks that are lost with it, if any.
+    async fn check(&self, client: &Client, node: NodeName) -> Result<Option<String>, Failure> {
+        let mut example = String::new();
+        let remember = |file: FileAtRisk| {
+            if file.totals.unavailable > 0 {
+                example = format!(", such as of {}", describe(file.kind, &file.name));
+            }
+        };
+        let left = client.admin().count_copies(Some(node.id), remember).await?;
+        let info = find(client, node).await?;
+        let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
+        if info.health != Health::Dead && !is_drained {
+            return Err(Failure::new(Exit::Refused, format_args!("{node} is neither dead nor drained"))
+                .hint(format_args!("run `dfs-cli drain {node}` first")));
+        }
+        let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
+        if left.unavailable > 0 && !self.force {
+            return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}")).hint(
+                "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
+            ));
+        }
+        Ok((left.unavailable > 0).then_some(only))
     }
 }
 
 impl ActivateArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.target.run(activate)
+        self.target.run(async |client| match self.target.node {
+            // A removed node is not listed.
+            Some(node) => activate(client, &[node]).await,
+            None => activate(client, &names_of(&self.target.nodes(client).await?)).await,
+        })
     }
 }
 
-async fn activate(client: &Client, node: NodeName) -> Result<(), Failure> {
-    client.admin().set_node_mode(node.id, NodeMode::Active).await?;
-    note(format_args!("{node} is active"));
+async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
+    for node in nodes {
+        client.admin().set_node_mode(node.id, NodeMode::Active).await?;
+        note(format_args!("{node} is active"));
+    }
     Ok(())
 }
 
@@ -200,7 +289,7 @@ pub async fn find(client: &Client, node: NodeName) -> Result<StorageNodeInfo, Fa
 }
 
 /// Prints the progress of a drain until all chunks of the node have all their copies elsewhere.
-async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
+pub async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
     let began = Instant::now();
     let (mut most_bytes, mut printed) = (0, String::new());
     loop {
@@ -211,9 +300,6 @@ async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure> {
             return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
         }
         if progress.is_done() {
-            note(format_args!(
-                "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
-            ));
             return Ok(());
         }
         if !progress.oversized.is_empty() {

@@ -49,8 +49,10 @@ impl RevokeArgs {
             .hint("choose its cluster with --cluster"));
         }
         let revoked = client.admin().revoke_key(key).await;
+        let holders = if revoked.is_ok() { client.joining().holders().await.unwrap_or_default() } else { Vec::new() };
         client.close().await;
-        let owner = certificate.as_ref().map_or_else(|| "an unknown owner".to_owned(), owner);
+        let holder = holders.iter().find(|(known, _)| *known == key).map(|(_, holder)| holder.to_string());
+        let owner = certificate.as_ref().map(owner).or(holder).unwrap_or_else(|| "an unknown owner".to_owned());
         match revoked? {
             true => note(format_args!("revoked key {key} of {owner}")),
             false => note(format_args!("key {key} of {owner} was revoked already")),

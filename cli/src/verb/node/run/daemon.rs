@@ -7,12 +7,14 @@ use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime::{THREADS_MAX, block_on_with};
 use crate::lab::launcher::follow_faults;
+use crate::machine::disk;
 use crate::view::logging::Repeats;
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
+use dfs_transport::world::Scope;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,6 +24,11 @@ use tokio::time::{sleep, timeout};
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
+
+/// How often a node with a new disk checks whether the cluster has accepted it.
+const READY_POLL: Duration = Duration::from_millis(100);
+/// What to do about an empty data directory.
+pub const JOIN_ADVICE: &str = "if the node is new or its disk was replaced, start it once with --join";
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {
@@ -54,17 +61,19 @@ pub fn run(
         let _faults =
             fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
         let _reporting = scope.spawn(repeats.report()).owned();
+        let new_disk = Some(settings.data.clone()).filter(|data| disk::is_new(data));
         let node = scope.enter(dfs_nodes::start(settings, environment)).await;
         let node = node.map_err(|error| match error {
-            StartError::Empty => Failure::new(Exit::LocalFile, error).hint(
-                "check that its disk is mounted; if the node is new or its disk was replaced, start it once with --join",
-            ),
+            StartError::Empty => {
+                Failure::new(Exit::LocalFile, error).hint(format_args!("check that its disk is mounted; {JOIN_ADVICE}"))
+            }
             error => Failure::new(Exit::Failure, error),
         })?;
         let outcome = tokio::select! {
             () = interrupt.received() => Ok(()),
             reason = node.ended() => Err(Failure::new(Exit::Failure, reason)),
             failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
+            never = settle(&node, &scope, new_disk) => never,
         };
         match &outcome {
             Ok(()) => tracing::info!("shutting down"),
@@ -82,6 +91,19 @@ pub fn run(
         outcome
     };
     block_on_with(threads, watchdog::watch(work))
+}
+
+/// Ends the permission to start without data in a `new` directory, once the cluster has accepted the node. Never returns.
+async fn settle<T>(node: &Node, scope: &Scope, new: Option<PathBuf>) -> T {
+    if let Some(directory) = new {
+        while !node.is_ready() {
+            sleep(READY_POLL).await;
+        }
+        if let Ok(Err(error)) = scope.blocking(move || disk::settle(&directory)).await {
+            tracing::warn!(%error, "cannot rename the file NEW in the data directory");
+        }
+    }
+    std::future::pending().await
 }
 
 /// Initialises the cluster if requested. Returns only if the initialisation fails, and otherwise waits forever.

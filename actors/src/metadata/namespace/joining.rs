@@ -1,0 +1,233 @@
+//! Serves the requests with which machines and users join, renew their certificates and leave. See ADR 0048.
+
+use super::{NamespaceArguments, refuse, respond};
+use dfs_core::id::{KeyId, NodeName, Role};
+use dfs_core::limit::{INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX};
+use dfs_core::meta::{self, AddInvitation, Caller, Enrol, Enrolment, MetadataError, RecordHolder};
+use dfs_core::refusal::Refusal;
+use dfs_core::time::{WallTime, whole_milliseconds};
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::{
+    AddMetadataNode, CertificateChain, Decision, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined,
+    KeyHolder, ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost,
+    RemoveMetadataNode, RenewCertificate, RevokeInvitation, Revoked, SetIssuer, SetNodeMode,
+};
+use dfs_transport::authority::Issuer;
+use dfs_transport::endpoint::InboundRequest;
+use dfs_transport::identity::public_key;
+use dfs_transport::key::{OwnKey, is_proven};
+use dfs_transport::peers::{ConnectionClass, Destination};
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the leader tries to connect to a port that it probes.
+const PROBE_WITHIN: Duration = Duration::from_secs(1);
+
+/// The role and the key with which a request was sent.
+#[derive(Clone, Copy)]
+struct Sender {
+    role: Role,
+    key: KeyId,
+}
+
+impl NamespaceArguments {
+    /// Serves a request about machines and their certificates. Refuses others as unknown.
+    pub(super) async fn serve_machines(&self, inbound: InboundRequest, client: &Caller) {
+        let (raft, sender) = (&self.raft, Sender { role: inbound.peer.role, key: inbound.key });
+        match inbound.method {
+            Invite::METHOD => respond(inbound, |request, _| self.invite(request, client)).await,
+            ListInvitations::METHOD => respond(inbound, |ListInvitations {}, _| self.invitations()).await,
+            RevokeInvitation::METHOD => respond(inbound, |request, _| self.revoke_invitation(request, client)).await,
+            Join::METHOD => respond(inbound, |request, _| self.join(request, sender)).await,
+            ProbePorts::METHOD => respond(inbound, |request, _| self.probe(request, sender)).await,
+            RenewCertificate::METHOD => respond(inbound, |request, _| self.renew_certificate(request, sender)).await,
+            Once::<SetIssuer>::METHOD => respond(inbound, |request, _| self.set_issuer(request, client)).await,
+            ListIssuers::METHOD => respond(inbound, |ListIssuers {}, _| raft.read(|view| meta::issuers(view))).await,
+            ListHolders::METHOD => {
+                respond(inbound, |ListHolders { after }, _| raft.read(move |view| meta::holders(view, after))).await;
+            }
+            Once::<RemoveHost>::METHOD => {
+                respond(inbound, |request, _| self.remove_host(request, sender, client)).await
+            }
+            Once::<SetNodeMode>::METHOD => {
+                respond(inbound, |request: Once<SetNodeMode>, _| async move {
+                    let SetNodeMode { node, mode } = request.request;
+                    // A host cannot undo what an operator has decided.
+                    let retires = matches!(mode, NodeMode::Draining | NodeMode::Removed);
+                    self.set_mode(request, &self.owner(sender, client, NodeName::storage(node), retires).await?).await
+                })
+                .await;
+            }
+            Once::<AddMetadataNode>::METHOD => {
+                respond(inbound, |request: Once<AddMetadataNode>, _| async move {
+                    let node = request.request.node.node;
+                    let was_removed = raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
+                    self.add_member(request, &self.owner(sender, client, NodeName::metadata(node), !was_removed).await?)
+                        .await
+                })
+                .await;
+            }
+            Once::<RemoveMetadataNode>::METHOD => {
+                respond(inbound, |request: Once<RemoveMetadataNode>, _| async move {
+                    let owner = self.owner(sender, client, NodeName::metadata(request.request.node), true).await?;
+                    self.remove_member(request, &owner).await
+                })
+                .await;
+            }
+            _ => refuse(inbound, Refusal::UnknownMethod).await,
+        }
+    }
+
+    /// Returns the caller of a change of `node`. A host has the rights of an admin for its own nodes, if hosts `may` make this change.
+    async fn owner(&self, sender: Sender, client: &Caller, node: NodeName, may: bool) -> Result<Caller, Refusal> {
+        if sender.role != Role::Host {
+            return Ok(client.clone());
+        }
+        let (name, host) = self.raft.read(move |view| meta::host_of(view, sender.key)).await?;
+        if may && host.nodes.contains_key(&node) { Ok(host_caller(&name)) } else { Err(Refusal::NotPermitted) }
+    }
+
+    fn now(&self) -> WallTime {
+        self.endpoint.world().wall_clock.now()
+    }
+
+    async fn issuer(&self) -> Result<Issuer, Refusal> {
+        Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?).map_err(|_| Refusal::Internal)
+    }
+
+    async fn invite(&self, request: Invite, client: &Caller) -> Result<CertificateChain, Refusal> {
+        let (Invite { key, role, uses, validity }, now) = (request, self.now());
+        if uses == 0 || whole_milliseconds(validity) > INVITATION_VALIDITY_MAX_MS {
+            return Err(Refusal::Malformed);
+        }
+        let signed = self.issuer().await?.certify_for(Role::Joiner, &key.id().to_string(), key, now, validity);
+        let chain = signed.map_err(|_| Refusal::Malformed)?;
+        let (invitation, expires) = (key.id(), WallTime(now.0 + whole_milliseconds(validity)));
+        let by = client.to_string();
+        let info =
+            InvitationInfo { key: invitation, role: role.clone(), uses, used: 0, expires, by, is_revoked: false };
+        let decisions =
+            move |by, is_new: &bool| Vec::from_iter(is_new.then_some(Decision::Invited { by, invitation, role, uses }));
+        self.record(client, AddInvitation { info, now }, decisions).await.map(|_| chain)
+    }
+
+    async fn invitations(&self) -> Result<Vec<InvitationInfo>, Refusal> {
+        let mut invitations = self.raft.read(|view| meta::invitations(view)).await?;
+        invitations.retain(|invitation| invitation.expires > self.now());
+        Ok(invitations)
+    }
+
+    async fn revoke_invitation(&self, request: RevokeInvitation, client: &Caller) -> Result<bool, Refusal> {
+        let invitation = request.key;
+        let decisions =
+            move |by, is_new: &bool| Vec::from_iter(is_new.then_some(Decision::InvitationRevoked { by, invitation }));
+        self.record(client, request, decisions).await
+    }
+
+    async fn join(&self, request: Join, sender: Sender) -> Result<Joined, Refusal> {
+        let (Join { holder, name, nodes, time }, now) = (request, self.now());
+        let keys = || std::iter::once(&holder).chain(nodes.iter().map(|(_, key)| key));
+        // The certificate of a joiner may be forged, so only a host itself can use its key in place of an invitation.
+        if nodes.len() > JOINED_NODES_MAX || (sender.role == Role::Host) != (holder.key.id() == sender.key) {
+            return Err(Refusal::Malformed);
+        }
+        let invitation = self.check_sender(sender).await?;
+        if !keys().all(|key| is_proven(key, sender.key)) {
+            return Err(Refusal::Malformed);
+        } else if time.0.abs_diff(now.0) > JOIN_CLOCK_DIFFERENCE_MAX_MS {
+            return Err(JoinRefusal::ClockDiffers(Duration::from_millis(time.0.abs_diff(now.0))).into());
+        }
+        let (issuer, key) = (self.issuer().await?, holder.key.id());
+        let ids = nodes.iter().map(|(role, key)| (*role, key.key.id())).collect();
+        let decisions = move |_, Enrolment { holders, is_new }: &Enrolment| {
+            let (holder, nodes) = (holders[0].clone(), holders.len() as u32 - 1);
+            Vec::from_iter(is_new.then_some(Decision::Joined { holder, key, nodes, invitation }))
+        };
+        let command = Enrol { sender: sender.key, holder: key, name, nodes: ids, now };
+        let holders = self.record(&Caller::Cluster, command, decisions).await?.holders;
+        let mut certificates = Vec::new();
+        for (holder, key) in holders.into_iter().zip(keys()) {
+            let chain = issuer.certify(holder.role, &holder.name, key.key, now).map_err(|_| Refusal::Internal)?;
+            certificates.push((holder, chain));
+        }
+        let leadership = self.raft.leadership();
+        let cluster = leadership.cluster.ok_or(Refusal::Unavailable)?.id;
+        Ok(Joined { cluster, members: leadership.members, certificates })
+    }
+
+    /// Checks that a joiner has a valid invitation, and returns its id. Others cannot make the leader write or send anything.
+    async fn check_sender(&self, sender: Sender) -> Result<Option<KeyId>, Refusal> {
+        let now = self.now();
+        match sender.role {
+            Role::Joiner => {
+                self.raft.read(move |view| meta::valid_invitation(view, sender.key, now)).await.map(|it| Some(it.key))
+            }
+            _ => self.raft.read_index().await.map(|()| None),
+        }
+    }
+
+    async fn probe(&self, ProbePorts { targets }: ProbePorts, sender: Sender) -> Result<ProbedPorts, Refusal> {
+        // A user only learns the time.
+        if targets.len() > if sender.role == Role::Client { 0 } else { JOINED_NODES_MAX } {
+            return Err(Refusal::TooLarge);
+        }
+        self.check_sender(sender).await?;
+        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + PROBE_WITHIN);
+        let targets: Vec<_> =
+            targets.into_iter().map(|(role, address)| Destination { address, role, node: None }).collect();
+        let calls: Vec<_> =
+            targets.iter().map(|to| peers.call(to, ConnectionClass::Control, &DescribeNode {}, deadline)).collect();
+        Ok(ProbedPorts { responded: join_all(calls).await.iter().map(Result::is_ok).collect(), time: self.now() })
+    }
+
+    async fn renew_certificate(&self, request: RenewCertificate, sender: Sender) -> Result<CertificateChain, Refusal> {
+        let key = public_key(&request.certificate).filter(|key| key.id() == sender.key).ok_or(Refusal::Malformed)?;
+        let (issuer, now) = (self.issuer().await?, self.now());
+        let find = || self.raft.read(move |view| meta::renewable_holder(view, sender.key));
+        let holder = match (find().await, self.endpoint.credentials().verify(&[request.certificate], now)) {
+            (Err(Refusal::Join(JoinRefusal::UnknownKey)), Some(signed)) => {
+                let holder = KeyHolder { role: signed.peer.role, name: signed.peer.name, host: None };
+                let joined = Decision::Joined { holder: holder.clone(), key: sender.key, nodes: 0, invitation: None };
+                self.record(&Caller::Cluster, RecordHolder { key: sender.key, holder }, |_, ()| vec![joined]).await?;
+                find().await?
+            }
+            (found, _) => found?,
+        };
+        issuer.certify(holder.role, &holder.name, key, now).map_err(|_| Refusal::Internal)
+    }
+
+    async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
+        // Metadata nodes will sign their own certificates with it, so it is tried first.
+        let (key, now) = (request.request.id, self.now());
+        let trial = Issuer::new(request.request.clone()).and_then(|issuer| {
+            issuer.certify(Role::Metadata, "1", OwnKey::generate(self.endpoint.world()).public(), now)
+        });
+        let trial = trial.ok().and_then(|chain| self.endpoint.credentials().verify(&chain, now));
+        if trial.is_none_or(|trial| trial.issuers != [key]) {
+            return Err(JoinRefusal::ForeignIssuer.into());
+        }
+        self.record(client, request, move |by, ()| vec![Decision::IssuerSet { by, key }]).await
+    }
+
+    async fn remove_host(&self, request: Once<RemoveHost>, sender: Sender, client: &Caller) -> Result<(), Refusal> {
+        let (host, name) = (request.request.name.clone(), request.request.name.clone());
+        let nodes = self.raft.read(move |view| {
+            if sender.role == Role::Host && meta::host_of(view, sender.key)?.0 != name {
+                return Err(Refusal::NotPermitted.into());
+            }
+            Ok::<_, MetadataError>(meta::nodes_of_host(view, &name)?)
+        });
+        let nodes = nodes.await?;
+        let mut members = self.raft.state().members.into_iter().map(|member| NodeName::metadata(member.node));
+        if let Some(member) = members.find(|member| nodes.contains(member)) {
+            return Err(JoinRefusal::HostHasNode(member).into());
+        }
+        let caller = if sender.role == Role::Host { host_caller(&host) } else { client.clone() };
+        self.record(&caller, request, |by, ()| vec![Decision::HostRemoved { by, host }]).await
+    }
+}
+
+fn host_caller(name: &str) -> Caller {
+    Caller::Admin(format!("{}/{name}", Role::Host))
+}

@@ -1,0 +1,82 @@
+//! `RenewalActor`: keeps the certificate of a node valid, in a cluster that signs certificates.
+//!
+//! The actor receives no messages, and no other actor needs it. A storage node asks the metadata leader. A metadata node signs its own
+//! certificate, so it needs no leader: the members can meet again after all of them were off for a year. It asks the leader only if it
+//! has missed a change of the issuer.
+
+use dfs_core::meta::{self, MetadataError};
+use dfs_engine::raft::RaftHandle;
+use dfs_transport::authority::Issuer;
+use dfs_transport::endpoint::Endpoint;
+use dfs_transport::identity::public_key;
+use dfs_transport::renewal::Renewer;
+use dfs_transport::world::OwnedTask;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a metadata node looks for a new issuer. `certs rotate` waits for it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The [`RenewalActor`] has no messages.
+pub enum RenewalMessage {}
+
+/// The actor that renews the certificate of its node.
+pub struct RenewalActor;
+
+/// The arguments for starting a [`RenewalActor`].
+#[derive(Clone)]
+pub struct RenewalArguments {
+    /// The endpoint with the certificate.
+    pub endpoint: Endpoint,
+    /// Asks the leader, and installs certificates.
+    pub renewer: Arc<Renewer>,
+    /// The Raft engine, on a metadata node.
+    pub raft: Option<RaftHandle>,
+}
+
+impl Actor for RenewalActor {
+    type Msg = RenewalMessage;
+    type State = OwnedTask<()>;
+    type Arguments = RenewalArguments;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<RenewalMessage>,
+        arguments: RenewalArguments,
+    ) -> Result<OwnedTask<()>, ActorProcessingErr> {
+        Ok(arguments.endpoint.world().scope.clone().spawn(arguments.keep_valid()).owned())
+    }
+}
+
+impl RenewalArguments {
+    async fn keep_valid(self) {
+        let Some(raft) = &self.raft else { return self.renewer.keep_valid().await };
+        loop {
+            self.endpoint.set_members(&raft.state().members);
+            if let Err(error) = self.sign_own(raft).await {
+                tracing::debug!(%error, "this node cannot sign its own certificate");
+            }
+            self.renewer.renew_if_due().await;
+            self.renewer.wait(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Signs a new certificate if its issuer was replaced, or if it is due and this node knows no newer issuer.
+    async fn sign_own(&self, raft: &RaftHandle) -> Result<(), ActorProcessingErr> {
+        let (identity, now) = (self.endpoint.credentials(), self.endpoint.world().wall_clock.now());
+        // With a certificate of the root it asks the leader, which then records its key.
+        let Some(own) = identity.issuer() else { return Ok(()) };
+        let read = raft.read_local(move |view| {
+            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own)?))
+        });
+        let (issuer, is_replaced) = read.await?;
+        // If peers refuse the newest issuer of this state, the node has missed a rotation, and only the leader can help.
+        if is_replaced || own == issuer.id && identity.is_due(now) && !identity.is_superseded() {
+            let (peer, key) = (identity.peer(), public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?);
+            let chain = Issuer::new(issuer)?.certify(peer.role, &peer.name, key, now)?;
+            self.renewer.install(chain).await?;
+        }
+        Ok(())
+    }
+}

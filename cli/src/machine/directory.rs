@@ -1,0 +1,254 @@
+//! The directory of a machine, usually `/var/lib/dfs`.
+//!
+//! It has `machine.toml`, `ca.pem`, a `.key` and a `.pem` for the host and for each node, and the data of a metadata node. A command writes
+//! `machine.toml` last, so the other files of an interrupted one have no effect.
+
+use super::file::{HEADING, MachineFile, MachineNode};
+use super::privileges::{Owner, Privileges, user_name};
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::local::local_file;
+use clap::Args;
+use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
+use dfs_transport::identity::Identity;
+use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::world::World;
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+/// Where the packages put the directory.
+pub const DEFAULT: &str = "/var/lib/dfs";
+/// The user that the packages create.
+const SERVICE_USER: &str = "dfs";
+const FILE: &str = "machine.toml";
+/// The name of the key and the certificate of the host.
+pub const HOST: &str = "host";
+/// Exists while `init` has not finished.
+pub const INITIALISING: &str = "initialising";
+/// Locked by a command that changes the directory, and by the service.
+const LOCK: &str = "lock";
+const SERVICE_LOCK: &str = "service.lock";
+
+/// The option with which commands select the directory of the machine.
+#[derive(Args, Clone, Debug, Default)]
+pub struct MachineArgs {
+    /// Directory with the settings and keys of this machine [default: $DFS_MACHINE, or /var/lib/dfs]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+impl MachineArgs {
+    pub fn path(&self) -> PathBuf {
+        let variable = || std::env::var_os("DFS_MACHINE").filter(|value| !value.is_empty()).map(PathBuf::from);
+        let path = self.dir.clone().or_else(variable).unwrap_or_else(|| DEFAULT.into());
+        std::path::absolute(&path).unwrap_or(path)
+    }
+
+    /// Returns true if the machine has joined a cluster, as far as this user can see.
+    pub fn has_joined(&self) -> bool {
+        self.path().join(FILE).exists()
+    }
+
+    /// Opens the directory of a machine that has joined, and continues as its owner. Call this before any thread starts.
+    pub fn open(&self) -> Result<MachineDirectory, Failure> {
+        let path = self.path();
+        match path.metadata() {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Err(not_joined(&path)),
+            Err(cause) => Err(Failure::local_file("read", &path, &cause)),
+            Ok(found) => MachineDirectory::enter(path, Owner { user: found.uid(), group: found.gid() }),
+        }
+    }
+
+    /// Like [`MachineArgs::open`], and creates the directory if it does not exist.
+    pub fn create(&self) -> Result<MachineDirectory, Failure> {
+        let (path, caller) = (self.path(), Owner::of_process());
+        if !path.exists() {
+            let owner =
+                Owner::named(SERVICE_USER).filter(|_| caller.user == 0 && path == Path::new(DEFAULT)).unwrap_or(caller);
+            let created = fs::create_dir_all(local_file::directory_of(&path))
+                .and_then(|()| DirBuilder::new().mode(0o700).create(&path));
+            created.and_then(|()| chown(&path, Some(owner.user), Some(owner.group))).map_err(|cause| {
+                Failure::local_file("create directory", &path, &cause)
+                    .hint("run this as root, or choose another one with --dir")
+            })?;
+        }
+        self.open()
+    }
+}
+
+fn not_joined(path: &Path) -> Failure {
+    Failure::new(
+        Exit::NotFound,
+        format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
+    )
+    .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`")
+}
+
+#[derive(Clone, Debug)]
+pub struct MachineDirectory {
+    path: PathBuf,
+    pub privileges: Privileges,
+}
+
+impl MachineDirectory {
+    fn enter(path: PathBuf, owner: Owner) -> Result<MachineDirectory, Failure> {
+        if ![0, owner.user].contains(&Owner::of_process().user) {
+            let message = format!("{} belongs to the user {}", path.display(), user_name(owner.user));
+            return Err(
+                Failure::new(Exit::Denied, message).hint("run this as root, or choose another directory with --dir")
+            );
+        }
+        Ok(MachineDirectory { path, privileges: Privileges::lower(owner)? })
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// Returns the data directory of a node.
+    pub fn data_of(&self, node: &MachineNode) -> Option<PathBuf> {
+        node.data.as_ref().map(|data| self.path(data))
+    }
+
+    /// Keeps other commands from changing the directory until the file is closed.
+    pub fn lock(&self) -> Result<File, Failure> {
+        self.try_lock(LOCK)?.ok_or_else(|| {
+            Failure::new(Exit::Unavailable, "another command is changing this machine")
+                .hint("wait for it, and try again")
+        })
+    }
+
+    /// Takes the lock of the service. Returns `None` if the service runs.
+    pub fn lock_service(&self) -> Result<Option<File>, Failure> {
+        self.try_lock(SERVICE_LOCK)
+    }
+
+    fn try_lock(&self, name: &str) -> Result<Option<File>, Failure> {
+        let path = self.path(name);
+        let file = File::options().append(true).create(true).open(&path);
+        Ok(Some(file.map_err(|cause| Failure::local_file("open", &path, &cause))?)
+            .filter(|file| file.try_lock().is_ok()))
+    }
+
+    /// Reads `machine.toml`. Returns `None` if the machine is in no cluster.
+    pub fn find(&self) -> Result<Option<MachineFile>, Failure> {
+        let path = self.path(FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|cause| Failure::local_file("read", &path, &cause))?,
+        };
+        toml::from_str(&text).map(Some).map_err(|error| {
+            let line =
+                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().matches('\n').count() + 1;
+            Failure::new(Exit::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
+        })
+    }
+
+    /// Reads `machine.toml` of a machine that has joined.
+    pub fn read(&self) -> Result<MachineFile, Failure> {
+        self.check_initialised()?;
+        self.find()?.ok_or_else(|| not_joined(&self.path))
+    }
+
+    pub fn check_initialised(&self) -> Result<(), Failure> {
+        if self.path(INITIALISING).exists() {
+            return Err(
+                Failure::new(Exit::NotFound, "`dfs-cli init` has not finished on this machine").hint("run it again")
+            );
+        }
+        Ok(())
+    }
+
+    pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
+        let text = toml::to_string(file).map_err(|error| Failure::new(Exit::Usage, error))?;
+        local_file::replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
+    }
+
+    /// Changes `machine.toml` under the lock, and returns its new content.
+    pub fn update(&self, change: impl FnOnce(&mut MachineFile)) -> Result<MachineFile, Failure> {
+        let (_lock, old) = (self.lock()?, self.read()?);
+        let mut new = old.clone();
+        change(&mut new);
+        if new == old { Ok(new) } else { self.write(&new).map(|()| new) }
+    }
+
+    /// Removes the files of a machine that has left its cluster. Data stays.
+    pub fn forget(&self, file: &MachineFile) -> Result<(), Failure> {
+        self.remove(FILE)?;
+        file.nodes.iter().try_for_each(|node| self.remove_identity(node.name))?;
+        self.remove_identity(HOST).and_then(|()| self.remove("ca.pem"))
+    }
+
+    pub fn remove(&self, name: &str) -> Result<(), Failure> {
+        match fs::remove_file(self.path(name)).and_then(|()| local_file::sync_directory(&self.path)) {
+            Err(cause) if cause.kind() != ErrorKind::NotFound => {
+                Err(Failure::local_file("remove", &self.path(name), &cause))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
+        self.remove(&format!("{name}.key")).and_then(|()| self.remove(&format!("{name}.pem")))
+    }
+
+    /// Reads the private key with this name. Returns `None` if there is none.
+    pub fn key(&self, name: impl Display) -> Result<Option<OwnKey>, Failure> {
+        read_key(&self.path(format!("{name}.key")))
+    }
+
+    pub fn write_key(&self, name: impl Display, key: OwnKey) -> Result<(), Failure> {
+        local_file::replace(&self.path(format!("{name}.key")), key.to_pem().as_bytes(), 0o600)
+    }
+
+    /// Writes certificates in DER to the file `NAME.pem`.
+    pub fn write_certificate(&self, name: impl Display, chain: &[Vec<u8>]) -> Result<(), Failure> {
+        local_file::replace(&self.path(format!("{name}.pem")), certificates_pem(chain).as_bytes(), 0o644)
+    }
+
+    pub fn identity(&self, name: impl Display) -> Result<Identity, Failure> {
+        let [certificate, key] = ["pem", "key"].map(|kind| self.path(format!("{name}.{kind}")));
+        Identity::load(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
+            Failure::new(Exit::LocalFile, error)
+                .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
+        })
+    }
+
+    /// Creates a client with the identity of the host.
+    pub fn client(&self, world: &World, file: &MachineFile) -> Result<Client, Failure> {
+        let settings = ClientSettings { cluster: Some(file.cluster), ..ClientSettings::default() };
+        Client::new(world, self.identity(HOST)?, file.metadata.clone(), settings)
+            .map_err(|error: ClientError| error.into())
+    }
+
+    /// Reads the settings of a node with `load`.
+    pub fn settings<T>(
+        &self,
+        (file, node): (&MachineFile, &MachineNode),
+        load: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
+    ) -> Result<T, Failure> {
+        let (path, text) = (self.path(FILE), file.settings_of(node).to_string());
+        let sources = Sources { file: Some(SettingsFile { path: &path, text: &text }), ..Sources::default() };
+        load(&sources).map_err(|error| Failure::new(Exit::Usage, error))
+    }
+}
+
+/// Reads a file with a private key. Returns `None` if it does not exist.
+pub fn read_key(path: &Path) -> Result<Option<OwnKey>, Failure> {
+    match fs::read_to_string(path) {
+        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+        Err(cause) => Err(Failure::local_file("read", path, &cause)),
+        Ok(text) => OwnKey::from_pem(&text).map(Some).ok_or_else(|| {
+            Failure::new(Exit::LocalFile, format_args!("{} is damaged", path.display()))
+                .hint("move it away, and try again")
+        }),
+    }
+}

@@ -1,0 +1,261 @@
+//! Adds nodes to a machine, for `init`, `join` and `disks add`: checks, draws keys, gets their certificates, and writes the files.
+//!
+//! The keys are stored before they are sent, as `joining-ROLE-N.key`. So a command that is interrupted and repeated sends the same ones, and gets
+//! the same numbers without using up its invitation.
+
+use super::directory::{HOST, MachineDirectory};
+use super::file::{MachineFile, MachineNode, RoleTables};
+use super::{disk, network};
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::view::output::note;
+use clap::Args;
+use dfs_client::{Client, ClientError};
+use dfs_core::id::{ClusterId, Role};
+use dfs_core::limit::JOINED_NODES_MAX;
+use dfs_core::location::Location;
+use dfs_core::refusal::Refusal;
+use dfs_transport::address::HostAddress;
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+/// The directories that the unit of the packages makes read-only.
+const PROTECTED: [&str; 3] = ["/usr", "/etc", "/boot"];
+
+/// The options that describe a machine when it first joins.
+#[derive(Args, Clone, Debug)]
+pub struct HostArgs {
+    /// Address at which others reach this machine [default: that of its route to the cluster]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// UDP port for a metadata node; each disk gets one of the next [default: 7001]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..65_000))]
+    port: Option<u16>,
+    /// Name of this machine in the cluster [default: its host name]
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    name: Option<String>,
+    /// Zone of this machine, such as a room or a site; copies are spread over zones first
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    zone: Option<String>,
+    /// Rack of this machine in its zone
+    #[arg(long, value_name = "NAME", value_parser = domain_name)]
+    rack: Option<String>,
+}
+
+pub fn domain_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && Location::is_name(text);
+    is_valid.then(|| text.to_owned()).ok_or("a name has up to 63 letters, digits and -_.:")
+}
+
+impl HostArgs {
+    /// Describes a new machine without nodes. `peer` is a metadata node of the cluster.
+    pub async fn describe(
+        &self,
+        cluster: ClusterId,
+        metadata: Vec<HostAddress>,
+        peer: Option<SocketAddr>,
+    ) -> Result<MachineFile, Failure> {
+        let address = match self.address {
+            Some(address) if address.is_unspecified() || address.is_multicast() => {
+                return Err(Failure::new(Exit::Usage, format_args!("others cannot reach this machine at {address}"))
+                    .hint("give --address an address of its own"));
+            }
+            Some(address) => address,
+            None => network::own_address(peer).await?,
+        };
+        let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
+        Ok(MachineFile {
+            cluster,
+            id: 0,
+            name: self.name.clone().or_else(host_name).unwrap_or_else(|| HOST.to_owned()),
+            zone: self.zone.clone().unwrap_or_default(),
+            rack: self.rack.clone().unwrap_or_default(),
+            address,
+            listen: network::listen_address(address).await,
+            port: self.port.unwrap_or(network::PORT_DEFAULT),
+            metadata,
+            nodes: Vec::new(),
+            settings: RoleTables::default(),
+        })
+    }
+
+    /// Fails if an option contradicts how the machine has joined.
+    pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
+        let options = [
+            ("--address", self.address.is_some_and(|address| address != file.address)),
+            ("--port", self.port.is_some_and(|port| port != file.port)),
+            ("--name", self.name.as_ref().is_some_and(|name| !file.name.starts_with(name))),
+            ("--zone", self.zone.as_ref().is_some_and(|zone| *zone != file.zone)),
+            ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
+        ];
+        let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
+        Err(Failure::new(Exit::Usage, format_args!("this machine has joined with another {option}"))
+            .hint("leave the option out; machine.toml has the present value"))
+    }
+}
+
+/// A node that has no number yet.
+#[derive(Clone, Debug)]
+struct NewNode {
+    role: Role,
+    port: u16,
+    /// The directory of a storage node.
+    disk: Option<PathBuf>,
+}
+
+/// The nodes that a command adds to a machine. Nothing is changed before [`Enrolment::complete`].
+pub struct Enrolment<'d> {
+    directory: &'d MachineDirectory,
+    pub file: MachineFile,
+    nodes: Vec<NewNode>,
+}
+
+impl<'d> Enrolment<'d> {
+    pub fn new(directory: &'d MachineDirectory, file: MachineFile) -> Enrolment<'d> {
+        Enrolment { directory, file, nodes: Vec::new() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// Adds a metadata node or a gateway.
+    pub fn add(&mut self, role: Role, port: u16) {
+        self.nodes.push(NewNode { role, port, disk: None });
+    }
+
+    /// Adds a storage node for each of these directories that has none yet.
+    pub fn add_disks(&mut self, paths: &[PathBuf], may_share_disk: bool) -> Result<(), Failure> {
+        let privileges = self.directory.privileges;
+        let present: Vec<PathBuf> =
+            self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
+        let mut new = paths.iter().map(|path| disk::resolve(path, privileges)).collect::<Result<Vec<_>, _>>()?;
+        new.retain(|path| !present.contains(path));
+        if new.len() >= JOINED_NODES_MAX {
+            return Err(Failure::new(
+                Exit::Usage,
+                format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
+            ));
+        }
+        new.iter().try_for_each(|path| disk::check_empty(path, privileges))?;
+        disk::check_apart(&new, &present, may_share_disk)?;
+        let taken: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
+        let free = (self.file.port + 1..=u16::MAX).filter(|port| !taken.contains(port));
+        self.nodes.extend(new.into_iter().zip(free).map(|(disk, port)| NewNode {
+            role: Role::Storage,
+            port,
+            disk: Some(disk),
+        }));
+        Ok(())
+    }
+
+    fn udp_ports(&self) -> Vec<(Role, u16)> {
+        self.nodes.iter().filter(|node| node.role != Role::Gateway).map(|node| (node.role, node.port)).collect()
+    }
+
+    /// Checks that no other program has the ports.
+    pub async fn check_free(&self) -> Result<(), Failure> {
+        for (_, port) in self.udp_ports() {
+            network::bind(&self.file, port).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the metadata leader can reach the ports.
+    pub async fn check_open(&self, client: &Client) -> Result<(), Failure> {
+        let closed = network::closed_ports(client, &self.file, &self.udp_ports()).await?;
+        if closed.is_empty() {
+            return Ok(());
+        }
+        let (ports, address) = (network::port_list(closed), self.file.address);
+        Err(Failure::new(Exit::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
+            .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
+    }
+
+    /// Returns the name under which the key of a new node is stored until it has a number.
+    pub fn pending_name(role: Role, place: usize) -> String {
+        format!("joining-{role}-{}", place + 1)
+    }
+
+    /// Returns the stored key with this name, or stores a new one and adds its name to `drawn`.
+    fn key(&self, world: &World, name: String, drawn: &mut Vec<String>) -> Result<OwnKey, Failure> {
+        // An earlier command may have ended just before it removed the copy of a node's key.
+        let is_used =
+            |key| self.file.nodes.iter().any(|node| self.directory.key(node.name).is_ok_and(|own| own == Some(key)));
+        if let Some(key) = self.directory.key(&name)?.filter(|key| !is_used(*key)) {
+            return Ok(key);
+        }
+        let key = OwnKey::generate(world);
+        self.directory.write_key(&name, key)?;
+        drawn.push(name);
+        Ok(key)
+    }
+
+    /// Gets the certificates through `client`, and writes all files. Returns the machine with its new nodes.
+    pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
+        let mut drawn = Vec::new();
+        let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
+        let (mut pending, mut keys) = (Vec::new(), Vec::new());
+        for (place, node) in self.nodes.iter().enumerate() {
+            let name = Enrolment::pending_name(
+                node.role,
+                self.nodes[..place].iter().filter(|other| other.role == node.role).count(),
+            );
+            keys.push((node.role, self.key(world, name.clone(), &mut drawn)?));
+            pending.push(name);
+        }
+        let Enrolment { directory, mut file, nodes } = self;
+        let joined = client.joining().join(host_key, &file.name, &keys).await.inspect_err(|error| {
+            // After any other error, the cluster may have the keys.
+            if matches!(error, ClientError::Refused(Refusal::Join(_))) {
+                drawn.iter().for_each(|name| drop(directory.remove_identity(name)));
+            }
+        })?;
+        let invalid = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
+        let (host, chain) = &joined.certificates[0];
+        (file.id, file.name) = (host.name.parse().map_err(|_| invalid())?, host.host.clone().ok_or_else(invalid)?);
+        file.cluster = joined.cluster;
+        file.set_members(&joined.members);
+        directory.write_certificate("ca", &[client.joining().credentials().root().to_vec()])?;
+        directory.write_certificate(HOST, chain)?;
+        for ((node, (_, key)), (holder, chain)) in nodes.into_iter().zip(keys).zip(&joined.certificates[1..]) {
+            let name = holder.node().filter(|name| name.role == node.role).ok_or_else(invalid)?;
+            directory.write_key(name, key)?;
+            directory.write_certificate(name, chain)?;
+            let data = node.disk.or_else(|| (node.role == Role::Metadata).then(|| name.to_string().into()));
+            let node = MachineNode { name, port: node.port, data, replacements: 0 };
+            if let Some(path) = directory.data_of(&node) {
+                disk::prepare(&path, directory.privileges, name, file.cluster)?;
+            }
+            file.nodes.push(node);
+        }
+        directory.write(&file)?;
+        pending.iter().try_for_each(|name| directory.remove_identity(name))?;
+        Ok(file)
+    }
+}
+
+/// Prints the nodes of a machine, its ports, and how to start it.
+pub fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
+    let is_packaged = directory.root() == std::path::Path::new(super::directory::DEFAULT);
+    for node in &file.nodes {
+        let Some(data) = directory.data_of(node) else {
+            let listen = file.settings_of(node);
+            note(format_args!("  {:<11} {}", node.name, listen["listen"].as_str().unwrap_or_default()));
+            continue;
+        };
+        note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
+        if let Some(hidden) = PROTECTED.iter().find(|hidden| is_packaged && data.starts_with(hidden)) {
+            note(format_args!("warning: under systemd, the service cannot write below {hidden}; use /mnt or /srv"));
+        }
+    }
+    note(format_args!("open these ports to all nodes and clients: {}", network::ports_to_open(file)));
+    match directory.lock_service()? {
+        None => note("the service is running, and starts new nodes by itself"),
+        Some(_) if is_packaged => note("now start the service: systemctl enable --now dfs"),
+        Some(_) => note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display())),
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! The address of a machine, and whether others can reach its ports.
+
+use super::file::MachineFile;
+use crate::command::exit::Exit;
+use crate::command::failure::{Failure, plain};
+use dfs_client::Client;
+use dfs_core::id::Role;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, sleep};
+
+/// The port of a metadata node, unless another is chosen. Storage nodes have those after it.
+pub const PORT_DEFAULT: u16 = 7001;
+/// How long the leader is asked again to send to a port. It pauses after an earlier try has failed.
+const PROBE_TIME: Duration = Duration::from_secs(6);
+/// An address that only the default route leads to (RFC 5737). Nothing is sent to it.
+const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
+
+fn wildcard(like: IpAddr) -> IpAddr {
+    if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+}
+
+/// Returns the address from which this machine sends to `peer`, or else to the rest of the world, or else its only one.
+pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
+    let peer = peer.unwrap_or(ELSEWHERE);
+    if let Ok(socket) = UdpSocket::bind((wildcard(peer.ip()), 0)).await
+        && let Ok(local) = socket.connect(peer).await.and_then(|()| socket.local_addr())
+    {
+        return Ok(local.ip());
+    }
+    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let addresses = interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
+    match addresses.filter(|address| !address.is_loopback()).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.into()),
+        _ => Err(Failure::new(Exit::Usage, "cannot tell at which address others reach this machine")
+            .hint("name it with --address")),
+    }
+}
+
+/// Returns the address to bind to. Behind NAT, no interface has the one that others use.
+pub async fn listen_address(address: IpAddr) -> IpAddr {
+    match UdpSocket::bind((address, 0)).await {
+        Err(cause) if cause.kind() == ErrorKind::AddrNotAvailable => wildcard(address),
+        _ => address,
+    }
+}
+
+/// Takes a UDP port for a check.
+pub async fn bind(file: &MachineFile, port: u16) -> Result<UdpSocket, Failure> {
+    UdpSocket::bind((file.listen, port)).await.map_err(|cause| {
+        Failure::new(Exit::Failure, format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)))
+            .hint("stop the program that has it, or choose other ports with --port")
+    })
+}
+
+/// Returns those of the ports of this machine that the metadata leader cannot reach. A port is open if its node responds, or if a packet
+/// arrives while no node has it.
+pub async fn closed_ports(client: &Client, file: &MachineFile, ports: &[(Role, u16)]) -> Result<Vec<u16>, Failure> {
+    let mut closed = Vec::new();
+    for &(role, port) in ports {
+        closed.push((role, port, bind(file, port).await.ok()));
+    }
+    let end = Instant::now() + PROBE_TIME;
+    loop {
+        let targets = closed.iter().map(|(role, port, _)| (*role, SocketAddr::new(file.address, *port))).collect();
+        let mut responded = client.joining().probe(targets).await?.responded.into_iter();
+        closed.retain(|(.., socket)| {
+            let has_responded = responded.next() == Some(true);
+            !has_responded && socket.as_ref().is_none_or(|socket| socket.try_recv(&mut [0; 1]).is_err())
+        });
+        if closed.is_empty() || Instant::now() >= end {
+            return Ok(closed.into_iter().map(|(_, port, _)| port).collect());
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Lists the ports that a firewall has to open, such as `UDP 7001-7003, TCP 9000`.
+pub fn ports_to_open(file: &MachineFile) -> String {
+    let ports = |is_tcp| {
+        file.nodes.iter().filter(move |node| (node.name.role == Role::Gateway) == is_tcp).map(|node| node.port)
+    };
+    let lists = [("UDP", port_list(ports(false))), ("TCP", port_list(ports(true)))];
+    let lists = lists.iter().filter(|(_, list)| !list.is_empty()).map(|(protocol, list)| format!("{protocol} {list}"));
+    lists.collect::<Vec<_>>().join(", ")
+}
+
+/// Lists ports, and consecutive ones as a range.
+pub fn port_list(ports: impl IntoIterator<Item = u16>) -> String {
+    let mut ports = Vec::from_iter(ports);
+    ports.sort_unstable();
+    let ranges = ports.chunk_by(|one, next| next - one == 1).map(|run| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    ranges.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn consecutive_ports_are_a_range() {
+        assert_eq!(super::port_list([7003, 7001, 7002, 7005, 65535]), "7001-7003,7005,65535");
+    }
+}

@@ -1,0 +1,115 @@
+//! `recovery.key`: the root key of a cluster. It is needed only to replace the issuer, and where no valid certificate is left.
+
+use super::directory::{HOST, MachineDirectory};
+use super::file::MachineFile;
+use crate::command::build;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::local::local_file;
+use crate::verb::node::run::unusable;
+use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_core::id::Role;
+use dfs_core::wire::metadata::{CertificateChain, SetIssuer};
+use dfs_nodes::settings::{MetricsListen, NodeSettings};
+use dfs_nodes::{Environment, Node};
+use dfs_transport::address::HostAddress;
+use dfs_transport::authority::{Authority, describe};
+use dfs_transport::identity::{Identity, IdentityPart};
+use dfs_transport::key::OwnKey;
+use dfs_transport::world::World;
+use std::path::Path;
+
+const HEADING: &str = "\
+# The recovery key of a dfs cluster. Whoever has it controls the cluster, and without it lost metadata cannot be recovered fully.
+# Keep it secret, and off the machines of the cluster.
+";
+
+#[derive(Debug)]
+pub struct RecoveryKey(Authority);
+
+impl RecoveryKey {
+    /// Draws the root key of a new cluster.
+    pub fn generate(world: &World) -> Result<RecoveryKey, Failure> {
+        Authority::create_root(world).map(RecoveryKey).map_err(failed)
+    }
+
+    pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
+        let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(Exit::LocalFile, error))?;
+        let root = Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
+        root.map(RecoveryKey).map_err(|error| Failure::new(Exit::Usage, format_args!("{}: {error}", path.display())))
+    }
+
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+        local_file::replace(path, format!("{HEADING}{}", self.0.recovery_pem()).as_bytes(), 0o600)
+    }
+
+    /// Returns the certificate of the root in DER.
+    pub fn root(&self) -> Vec<u8> {
+        self.0.certificate_der()
+    }
+
+    /// Fails unless this is the key of the authority with the certificate `root`.
+    pub fn check_root(&self, root: &[u8]) -> Result<(), Failure> {
+        if root == self.root() { Ok(()) } else { Err(foreign()) }
+    }
+
+    pub fn new_issuer(&self, world: &World) -> Result<SetIssuer, Failure> {
+        self.0.new_issuer(world).map_err(failed)
+    }
+
+    pub fn certify(&self, world: &World, role: Role, name: &str, key: OwnKey) -> Result<CertificateChain, Failure> {
+        self.0
+            .certify(role, name, key.public(), world.wall_clock.now())
+            .map_err(|error| Failure::new(Exit::Usage, error))
+    }
+
+    /// Creates a client with the rights of an administrator.
+    pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
+        let identity = Identity::from_parts(&self.root(), self.certify(world, Role::Admin, name, key)?, key);
+        Ok(Client::new(world, identity.map_err(ClientError::from)?, seeds, ClientSettings::default())?)
+    }
+
+    /// Writes new certificates for a host and all its nodes. They keep their keys, and get new ones for those that are lost.
+    pub fn renew_machine(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        file: &MachineFile,
+    ) -> Result<(), Failure> {
+        let known = std::fs::read_to_string(directory.path("ca.pem")).ok().and_then(|pem| describe(&pem).ok());
+        if known.is_some_and(|known| known.domain != self.0.domain()) {
+            return Err(foreign());
+        }
+        directory.write_certificate("ca", &[self.root()])?;
+        let nodes = file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
+        for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
+            let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
+            directory.write_key(&stem, key)?;
+            directory.write_certificate(&stem, &self.certify(world, role, &number.to_string(), key)?)?;
+        }
+        Ok(())
+    }
+}
+
+fn foreign() -> Failure {
+    Failure::new(Exit::Usage, "this is the recovery key of another cluster")
+        .hint("use the one that `dfs-cli init` wrote for this one")
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failure, error)
+}
+
+/// Runs a metadata node in this process while `work` runs. That is how `init` and `meta recover` give it its first entries.
+pub async fn with_node<T>(
+    mut settings: NodeSettings,
+    work: impl AsyncFnOnce(&Node) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    settings.metrics_listen = MetricsListen::Off;
+    let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
+    let scope = environment.world.scope.clone();
+    let node = dfs_nodes::start(settings, environment).await.map_err(failed)?;
+    let outcome = work(&node).await;
+    scope.enter(node.stop()).await;
+    outcome
+}

@@ -1,0 +1,238 @@
+//! `invite`: makes, lists and revokes invitations.
+
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::verb::access::principal_name;
+use crate::view::moment::{parse_span, span, utc};
+use crate::view::output::{note, print, print_lines};
+use crate::view::table::{Table, count};
+use clap::{Args, Subcommand};
+use dfs_client::report::rfc3339;
+use dfs_client::{Client, ClientError, FileName};
+use dfs_core::limit::INVITATION_VALIDITY_MAX_MS;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{Home, InvitationInfo, InvitedRole, JoinRefusal, Quota};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli invite storage --uses 4
+  dfs-cli invite metadata --uses 2 --for 10min
+  dfs-cli invite user alice --for 2d
+  dfs-cli invite list
+
+It prints one line, which `dfs-cli join` takes. Whoever has the line can join: hand it over in private.";
+
+/// How long an invitation is valid by default.
+pub const VALIDITY_DEFAULT: Duration = Duration::from_secs(3600);
+/// The number of digits of an id that `list` shows.
+const ID_DIGITS: usize = 8;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct InviteArgs {
+    #[command(subcommand)]
+    verb: InviteVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum InviteVerb {
+    /// Invite machines with disks
+    #[command(after_help = "Example:\n  dfs-cli invite storage --uses 4 | ssh oak dfs-cli join - --data /mnt/disk1")]
+    Storage(Terms),
+    /// Invite machines that run a metadata node, and may have disks
+    #[command(
+        after_help = "Example:\n  dfs-cli invite metadata --uses 2\n\nA metadata node has the keys of the whole cluster."
+    )]
+    Metadata(Terms),
+    /// Invite machines that run an S3 gateway
+    #[command(after_help = "Example:\n  dfs-cli invite gateway\n\nA gateway can use the access keys of all users.")]
+    Gateway(Terms),
+    /// Invite a user; a new one gets all rights on home/NAME
+    #[command(
+        after_help = "Example:\n  dfs-cli invite user alice\n\nEach machine of a user needs one use. `dfs-cli users add` also sets a quota."
+    )]
+    User {
+        /// Name of the user
+        #[arg(value_parser = principal_name)]
+        name: String,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Invite an administrator
+    #[command(after_help = "Example:\n  dfs-cli invite admin bob")]
+    Admin {
+        /// Name of the administrator
+        #[arg(value_parser = principal_name)]
+        name: String,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// List the invitations that have not expired
+    #[command(after_help = "Example:\n  dfs-cli invite list")]
+    List {
+        /// Print JSON (described in docs/JSON.md)
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// Revoke an invitation; those who have joined with it stay
+    #[command(after_help = "Example:\n  dfs-cli invite revoke 3f9c0d1e")]
+    Revoke {
+        /// Id of the invitation, or its beginning
+        id: String,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Terms {
+    /// How many machines can use the invitation
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+    /// How long it is valid, at most 30 days [default: 1h]
+    #[arg(long = "for", value_name = "TIME", value_parser = validity)]
+    time: Option<Duration>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn validity(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_millis(INVITATION_VALIDITY_MAX_MS);
+    let time = parse_span(text).map_err(|error| error.to_string())?;
+    if allowed.contains(&time) { Ok(time) } else { Err("it must be between a second and 30 days".to_owned()) }
+}
+
+/// An invitation, without its secret.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct InvitationReport {
+    /// Its id, for `invite revoke`.
+    id: String,
+    /// What it is for, such as `storage` or `user alice`.
+    role: String,
+    /// `open`, `used up` or `revoked`.
+    state: &'static str,
+    /// How often it was used.
+    used: u32,
+    /// How often it can be used.
+    uses: u32,
+    /// When it expires, as in RFC 3339.
+    expires: String,
+    /// The administrator who has made it.
+    by: String,
+}
+
+impl From<&InvitationInfo> for InvitationReport {
+    fn from(info: &InvitationInfo) -> InvitationReport {
+        let InvitationInfo { key, role, uses, used, expires, by, is_revoked } = info.clone();
+        let state = match (is_revoked, used < uses) {
+            (true, _) => "revoked",
+            (false, true) => "open",
+            (false, false) => "used up",
+        };
+        InvitationReport {
+            id: key.to_string(),
+            role: role.to_string(),
+            state,
+            used,
+            uses,
+            expires: rfc3339(expires),
+            by,
+        }
+    }
+}
+
+impl InviteArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let (role, terms) = match self.verb {
+            InviteVerb::Storage(terms) => (InvitedRole::Storage, terms),
+            InviteVerb::Metadata(terms) => (InvitedRole::Metadata, terms),
+            InviteVerb::Gateway(terms) => (InvitedRole::Gateway, terms),
+            InviteVerb::User { name, terms } => (InvitedRole::User(name), terms),
+            InviteVerb::Admin { name, terms } => (InvitedRole::Admin(name), terms),
+            InviteVerb::List { json, cluster } => {
+                return run_with_client(|world| cluster.client(world), async |_, client| list(client, json).await);
+            }
+            InviteVerb::Revoke { id, cluster } => {
+                return run_with_client(|world| cluster.client(world), async |_, client| revoke(client, &id).await);
+            }
+        };
+        run_with_client(
+            |world| terms.cluster.client(world),
+            async |_, client| {
+                if !client.joining().credentials().is_renewable() {
+                    return Err(ClientError::Refused(JoinRefusal::NoIssuer.into()).into());
+                } else if let InvitedRole::User(name) = &role {
+                    add_if_new(client, name).await?;
+                }
+                invite(client, role, terms.uses, terms.time.unwrap_or(VALIDITY_DEFAULT)).await
+            },
+        )
+    }
+}
+
+async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
+    let directory = FileName::new(format!("home/{name}")).map_err(ClientError::from)?;
+    match client.users().add(name, Some(Home { directory: directory.clone(), quota: Quota::default() })).await {
+        Ok(()) => note(format_args!("added {name}, with all rights on {directory}")),
+        Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Makes an invitation and prints it.
+pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duration) -> Result<(), Failure> {
+    let invitation = client.joining().invite(role, uses, time).await?;
+    print(invitation.reveal() + "\n")?;
+    let data =
+        if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) { " --data DIR…" } else { "" };
+    let (id, uses) = (invitation.id().to_string(), count(uses.into(), "machine", "machines"));
+    note(format_args!(
+        "invitation {} lets {uses} join within {}: dfs-cli join INVITATION{data}",
+        &id[..ID_DIGITS],
+        span(time)
+    ));
+    Ok(())
+}
+
+async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
+    let mut invitations = client.joining().invitations().await?;
+    invitations.sort_by_key(|invitation| invitation.expires);
+    if as_json {
+        return print_lines(invitations.iter().map(InvitationReport::from));
+    } else if invitations.is_empty() {
+        note("there is no invitation");
+        return Ok(());
+    }
+    let mut table = Table::new(["ID", "FOR", "STATE", "USED", "EXPIRES (UTC)", "BY"]);
+    for info in &invitations {
+        let InvitationReport { id, role, state, used, uses, by, .. } = info.into();
+        table.row([&&id[..ID_DIGITS], &role, &state, &format!("{used} of {uses}"), &utc(info.expires), &by]);
+    }
+    print(table)
+}
+
+async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
+    // The line itself is accepted, but never repeated.
+    let id =
+        id.parse::<dfs_client::Invitation>().map_or_else(|_| id.to_owned(), |invitation| invitation.id().to_string());
+    let mut invitations = client.joining().invitations().await?;
+    invitations.retain(|invitation| !id.is_empty() && invitation.key.to_string().starts_with(&id));
+    let [InvitationInfo { key, role, used, .. }] = &invitations[..] else {
+        let (exit, found) =
+            if invitations.is_empty() { (Exit::NotFound, "no") } else { (Exit::Usage, "more than one") };
+        return Err(
+            Failure::new(exit, format_args!("{found} invitation has such an id")).hint("see `dfs-cli invite list`")
+        );
+    };
+    client.joining().revoke_invitation(*key).await?;
+    note(format_args!("revoked the invitation for {role}; it was used {}", count((*used).into(), "time", "times")));
+    Ok(())
+}

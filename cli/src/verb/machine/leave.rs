@@ -1,0 +1,98 @@
+//! `leave`: takes this machine out of its cluster. Each step can be repeated, so the command can be interrupted.
+
+use super::disks;
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::runtime::run_with_client;
+use crate::machine::directory::MachineArgs;
+use crate::machine::file::MachineFile;
+use crate::view::output::note;
+use clap::Args;
+use dfs_client::{Client, ClientError};
+use dfs_core::id::Role;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::JoinRefusal;
+
+const EXAMPLES: &str = "\
+Example:
+  dfs-cli leave
+
+Run it as root on the machine, while its service runs. It waits until all chunks have their copies elsewhere, removes the nodes, and revokes the keys of the machine. It deletes no data. For a machine that is gone, an administrator runs `dfs-cli nodes remove --host NAME`.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct LeaveArgs {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Only forget the cluster, because it no longer exists
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+impl LeaveArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let directory = self.machine.open()?;
+        let file = directory.read()?;
+        check_can_confirm(self.yes)?;
+        run_with_client(
+            |world| directory.client(world, &file),
+            async |world, client| {
+                let action = if self.force { "delete the keys of" } else { "move all data off" };
+                if !self.yes
+                    && !confirmed(world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
+                {
+                    return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
+                }
+                if self.force { Ok(()) } else { leave(client, &file).await }
+            },
+        )?;
+        let _lock = directory.lock()?;
+        directory.forget(&file)?;
+        note(format_args!(
+            "{} has left the cluster, and its service ends; disable it: systemctl disable dfs",
+            file.name
+        ));
+        for node in &file.nodes {
+            let Some(mut data) = directory.data_of(node) else { continue };
+            // Another cluster may give this machine the same number.
+            let aside = data.with_added_extension(format!("of-{}", file.cluster));
+            if node.name.role == Role::Metadata && std::fs::rename(&data, &aside).is_ok() {
+                data = aside;
+            }
+            note(format_args!("the data of {} is still in {}", node.name, data.display()));
+        }
+        Ok(())
+    }
+}
+
+async fn leave(client: &Client, file: &MachineFile) -> Result<(), Failure> {
+    let members = match client.admin().members().await {
+        // An earlier run or an administrator has removed the host.
+        Err(ClientError::Refused(Refusal::Revoked)) => return Ok(()),
+        members => members?,
+    };
+    let own = file
+        .nodes_of(Role::Metadata)
+        .map(|node| node.name)
+        .find(|own| members.iter().any(|member| member.node == own.id));
+    if let Some(own) = own.filter(|_| members.len() == 1) {
+        return Err(Failure::new(Exit::Refused, format_args!("{own} is the only metadata node"))
+            .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"));
+    }
+    disks::retire(client, &file.nodes_of(Role::Storage).map(|node| node.name).collect::<Vec<_>>()).await?;
+    if let Some(own) = own {
+        client.admin().remove_metadata_node(own.id).await?;
+        note(format_args!(
+            "removed {own}; it knew the signing key, so an administrator should run `dfs-cli certs rotate`"
+        ));
+    }
+    match client.joining().remove_host(&file.name).await {
+        // The revocation can close the connection before the reply.
+        Ok(()) | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}

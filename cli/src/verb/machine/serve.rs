@@ -1,0 +1,159 @@
+//! `serve`: the service of a machine. It runs each node as a child process, and restarts those that end.
+//!
+//! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
+//! and follows the changes of `disks`, `join` and `leave`.
+
+mod child;
+mod notifier;
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::interrupt::Interrupt;
+use crate::command::runtime;
+use crate::machine::directory::{MachineArgs, MachineDirectory};
+use crate::machine::file::MachineFile;
+use crate::view::logging;
+use child::Children;
+use clap::Args;
+use dfs_client::Client;
+use dfs_core::backoff::Backoff;
+use dfs_core::id::Role;
+use dfs_core::wire::NodeAddress;
+use dfs_nodes::settings::{GatewaySettings, LogFilter, LogFormat, NodeSettings};
+use dfs_transport::world::World;
+use notifier::Notifier;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const EXAMPLES: &str = "\
+Examples:
+  systemctl enable --now dfs
+  dfs-cli serve --dir /srv/dfs
+
+It runs what `dfs-cli init` or `dfs-cli join` has set up: one process for each disk, and for a metadata node and a gateway. A disk that fails, hangs or is not mounted stops only its own. All log to standard error.";
+
+/// How often the service looks at its children and at `machine.toml`.
+const TICK: Duration = Duration::from_millis(250);
+/// How often it asks for the addresses of the metadata nodes.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after it could not, or could not add its own metadata node.
+const MEMBERS_BACKOFF: Backoff = Backoff::new(250, 30_000);
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ServeArgs {
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+impl ServeArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let directory = self.machine.open()?;
+        directory.privileges.renounce()?;
+        let file = directory.read()?;
+        for node in &file.nodes {
+            match node.name.role {
+                Role::Gateway => directory.settings((&file, node), GatewaySettings::load).map(drop)?,
+                role => directory.settings((&file, node), |sources| NodeSettings::load(role, sources)).map(drop)?,
+            }
+        }
+        runtime::run(async |world| {
+            // Other commands hold the lock for a moment, to see whether the service runs.
+            let mut lock = directory.lock_service()?;
+            if lock.is_none() {
+                sleep(TICK).await;
+                lock = directory.lock_service()?;
+            }
+            let _lock = lock
+                .ok_or_else(|| Failure::new(Exit::AlreadyExists, "the service of this machine is running already"))?;
+            let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
+            let _reporting = world.scope.spawn(repeats.report()).owned();
+            serve(&world, &directory, file).await
+        })
+    }
+}
+
+async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -> Result<(), Failure> {
+    let (mut interrupt, mut notifier) = (Interrupt::listen()?, Notifier::from_environment());
+    let (client, mut children) = (directory.client(world, &file)?, Children::new(directory.root()));
+    tracing::info!(host = file.name, version = crate::command::build::VERSION, "starting");
+    children.follow(&file.nodes);
+    notifier.send("READY=1");
+    let supervise = async {
+        loop {
+            sleep(TICK).await;
+            match directory.find() {
+                Ok(Some(file)) => children.follow(&file.nodes),
+                Ok(None) => return tracing::info!("this machine has left its cluster"),
+                Err(failure) => {
+                    tracing::warn!("the nodes stay as they are: {}", failure.message);
+                    children.tend();
+                }
+            }
+            notifier.report(&children.status());
+        }
+    };
+    tokio::select! {
+        () = supervise => {}
+        () = follow_members(world, directory, &client) => {}
+        () = interrupt.received() => tracing::info!("shutting down"),
+    }
+    notifier.send("STOPPING=1");
+    while !children.are_stopped() {
+        children.follow(&[]);
+        notifier.report(&children.status());
+        tokio::select! {
+            () = sleep(TICK / 5) => {}
+            // The children end with this process. That is safe: all acknowledged data is on stable storage.
+            () = interrupt.received() => break,
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own one a member. Never returns.
+async fn follow_members(world: &World, directory: &MachineDirectory, client: &Client) {
+    let mut failures = 0;
+    loop {
+        let own = || directory.find().ok().flatten().and_then(|file| own_member(&file));
+        let (before, mut pause) = (own(), MEMBERS_INTERVAL);
+        match update_members(directory, client, before).await {
+            Ok(()) => failures = 0,
+            Err(failure) => {
+                failures += 1;
+                pause = MEMBERS_BACKOFF.after(failures, world.entropy.number());
+                // The first tries come before the nodes have started.
+                if pause > 10 * TICK {
+                    tracing::warn!("{}", failure.message);
+                }
+            }
+        }
+        let end = Instant::now() + pause;
+        while Instant::now() < end && own() == before {
+            sleep(TICK).await;
+        }
+    }
+}
+
+fn own_member(file: &MachineFile) -> Option<NodeAddress> {
+    file.nodes_of(Role::Metadata).next().map(|node| NodeAddress { node: node.name.id, address: file.address_of(node) })
+}
+
+async fn update_members(
+    directory: &MachineDirectory,
+    client: &Client,
+    own: Option<NodeAddress>,
+) -> Result<(), Failure> {
+    let members = client.admin().members().await?;
+    directory.update(|file| file.set_members(&members))?;
+    if let Some(own) = own.filter(|own| members.iter().all(|member| member.node != own.node)) {
+        let advice = |failure: Failure| Failure {
+            message: format!("metadata-{} is not a member: {}", own.node, failure.message),
+            ..failure
+        };
+        client.admin().add_metadata_node(own).await.map_err(|error| advice(error.into()))?;
+        tracing::info!("metadata-{} has joined the metadata cluster", own.node);
+        directory.update(|file| file.metadata.push(own.address.into()))?;
+    }
+    Ok(())
+}

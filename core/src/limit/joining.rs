@@ -1,0 +1,22 @@
+//! The limits of invitations, hosts and certificates.
+
+use crate::time::DAY_MS;
+
+/// Maximum number of invitations that have not expired.
+pub const INVITATIONS_MAX: usize = 500;
+/// Maximum validity of an invitation, in milliseconds.
+pub const INVITATION_VALIDITY_MAX_MS: u64 = 30 * DAY_MS;
+/// Maximum number of nodes that a host can ever have, with those that were removed.
+pub const HOST_NODES_MAX: usize = 1024;
+/// Maximum number of nodes that one request adds to a host, and of ports that one request probes.
+pub const JOINED_NODES_MAX: usize = 128;
+/// Maximum difference between the clocks of a joining machine and the leader, in milliseconds.
+pub const JOIN_CLOCK_DIFFERENCE_MAX_MS: u64 = 60 * 60 * 1000;
+/// Maximum number of issuers that are not revoked.
+pub const ISSUERS_MAX: usize = 16;
+/// Validity of the certificates that a cluster signs, in milliseconds.
+pub const CERTIFICATE_VALIDITY_MS: u64 = 365 * DAY_MS;
+/// A certificate is renewed when it is this old, in milliseconds. So its machine can be off for eight months.
+pub const RENEWAL_AGE_MS: u64 = 120 * DAY_MS;
+
+const _: () = assert!(CERTIFICATE_VALIDITY_MS - RENEWAL_AGE_MS >= 8 * 30 * DAY_MS);

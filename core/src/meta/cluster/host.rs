@@ -1,0 +1,220 @@
+//! Lets machines and users join: counts the use of an invitation, and gives names and numbers to new keys.
+//!
+//! A key that is known keeps its name, and a request without a new key uses up nothing. So an interrupted `join` can be repeated.
+
+use super::{invitation, issuer, revocation};
+use crate::id::{KeyId, NodeId, NodeName, Role};
+use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX};
+use crate::location::Location;
+use crate::meta::record::HostRecord;
+use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, RemoveHost, Revoked};
+use crate::refusal::Refusal;
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// The roles whose names are numbers.
+const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
+/// How many numbers of each role a recovery skips, because machines may have joined since the state was saved.
+const SKIPPED_NUMBERS: u64 = 1000;
+/// The length to which a name is cut before it gets a number.
+const NAME_STEM_MAX: usize = 40;
+
+/// Records the keys of a user, or of a host and its new nodes. The leader has checked that the sender has their private keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Enrol {
+    /// The key of an invitation. A host that adds disks uses its own.
+    pub sender: KeyId,
+    /// The key of the user or host.
+    pub holder: KeyId,
+    /// The name that a new host asks for. It gets a number appended if another host has it.
+    pub name: String,
+    /// The roles and keys of the new nodes.
+    pub nodes: Vec<(Role, KeyId)>,
+    /// The time by the clock of the leader.
+    pub now: WallTime,
+}
+
+/// The result of [`Enrol`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Enrolment {
+    /// The user or host, and then its new nodes.
+    pub holders: Vec<KeyHolder>,
+    /// False if all keys were known.
+    pub is_new: bool,
+}
+
+pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, MetadataError> {
+    let Enrol { sender, holder, nodes, now, .. } = command;
+    let invitation = (sender != holder).then(|| invitation::valid_invitation(&tx.state, *sender, *now)).transpose()?;
+    let role = match &invitation {
+        Some(invitation) => invitation.role.clone(),
+        None if host_of(&tx.state, *sender)?.1.nodes.keys().any(|node| node.role != Role::Gateway) => {
+            InvitedRole::Storage
+        }
+        None => return Err(JoinRefusal::OtherRole.into()),
+    };
+    check_roles(&role, nodes)?;
+    let mut is_new = false;
+    for key in nodes.iter().map(|(_, key)| key).chain([holder]) {
+        is_new |= !HOLDERS.contains(&tx.state, *key)?;
+    }
+    if let Some(invitation) = invitation.filter(|_| is_new) {
+        if invitation.used >= invitation.uses {
+            return Err(JoinRefusal::UsedUp.into());
+        }
+        tx.put(INVITATIONS, *sender, &InvitationInfo { used: invitation.used + 1, ..invitation });
+    }
+    let user = |role, name| KeyHolder { role, name, host: None };
+    let holders = match role {
+        InvitedRole::User(name) => vec![add_user_key(tx, *holder, user(Role::Client, name))?],
+        InvitedRole::Admin(name) => vec![add_user_key(tx, *holder, user(Role::Admin, name))?],
+        InvitedRole::Storage | InvitedRole::Metadata | InvitedRole::Gateway => add_nodes(tx, command)?,
+    };
+    Ok(Enrolment { holders, is_new })
+}
+
+fn check_roles(invited: &InvitedRole, nodes: &[(Role, KeyId)]) -> Result<(), Refusal> {
+    let count = |role| nodes.iter().filter(|node| node.0 == role).count();
+    let fits = match invited {
+        _ if nodes.len() > JOINED_NODES_MAX => return Err(Refusal::TooLarge),
+        InvitedRole::Storage => count(Role::Storage) == nodes.len() && !nodes.is_empty(),
+        InvitedRole::Metadata => count(Role::Metadata) == 1 && count(Role::Storage) == nodes.len() - 1,
+        InvitedRole::Gateway => count(Role::Gateway) == 1 && nodes.len() == 1,
+        InvitedRole::User(_) | InvitedRole::Admin(_) => nodes.is_empty(),
+    };
+    if fits { Ok(()) } else { Err(JoinRefusal::OtherRole.into()) }
+}
+
+/// Returns the holder of a key, if it has one. Fails unless that one `fits`, and may still use the key.
+fn known(
+    tx: &Transaction<'_>,
+    key: KeyId,
+    fits: impl FnOnce(&KeyHolder) -> bool,
+) -> Result<Option<KeyHolder>, MetadataError> {
+    match tx.get(HOLDERS, key)? {
+        _ if revocation::is_revoked(&tx.state, &Revoked::Key(key))? => Err(Refusal::Revoked.into()),
+        Some(holder) if fits(&holder) => issuer::renewable_holder(&tx.state, key).map(Some),
+        Some(_) => Err(JoinRefusal::KeyInUse.into()),
+        None => Ok(None),
+    }
+}
+
+fn add_user_key(tx: &mut Transaction<'_>, key: KeyId, user: KeyHolder) -> Result<KeyHolder, MetadataError> {
+    known(tx, key, |holder| *holder == user)?;
+    tx.put(HOLDERS, key, &user);
+    Ok(user)
+}
+
+fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>, MetadataError> {
+    let own = match known(tx, command.holder, |holder| holder.role == Role::Host)? {
+        Some(own) if own.host.is_some() => own,
+        _ => add_host(tx, command)?,
+    };
+    let (name, mut host) = host_of(&tx.state, command.holder)?;
+    let mut holders = vec![own.clone()];
+    for &(role, key) in &command.nodes {
+        // A node with a certificate of the root key has its number, but no host yet.
+        let fits = |holder: &KeyHolder| holder.role == role && (holder.host == own.host || holder.host.is_none());
+        let id = match known(tx, key, fits)? {
+            Some(holder) => keep_number(tx, holder.node().ok_or(JoinRefusal::KeyInUse)?)?,
+            None => draw_number(tx, role)?,
+        };
+        let holder = KeyHolder { role, name: id.to_string(), host: own.host.clone() };
+        tx.put(HOLDERS, key, &holder);
+        host.nodes.insert(NodeName { role, id }, key);
+        holders.push(holder);
+    }
+    if host.nodes.len() > HOST_NODES_MAX {
+        return Err(JoinRefusal::TooManyNodes.into());
+    }
+    tx.put(HOSTS, name, &host);
+    Ok(holders)
+}
+
+fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, MetadataError> {
+    let mut name = command.name.clone();
+    if name.is_empty() || !Location::is_name(&name) {
+        return Err(Refusal::Malformed.into());
+    }
+    let mut id = draw_number(tx, Role::Host)?;
+    if id == NodeId(1) && tx.counters.storage_nodes == 0 {
+        tx.counters.has_one_disk = command.nodes.iter().filter(|(role, _)| *role == Role::Storage).count() == 1;
+    }
+    let stem: String = name.chars().take(NAME_STEM_MAX).collect();
+    if HOSTS.contains(&tx.state, name.clone())? {
+        while HOSTS.contains(&tx.state, format!("{stem}-{id}"))? {
+            id = draw_number(tx, Role::Host)?;
+        }
+        name = format!("{stem}-{id}");
+    }
+    tx.put(HOSTS, name.clone(), &HostRecord { key: command.holder, nodes: Default::default() });
+    let holder = KeyHolder { role: Role::Host, name: id.to_string(), host: Some(name) };
+    tx.put(HOLDERS, command.holder, &holder);
+    Ok(holder)
+}
+
+/// Makes sure that no other node draws the number of this one.
+fn keep_number(tx: &mut Transaction<'_>, NodeName { role, id }: NodeName) -> Result<NodeId, MetadataError> {
+    if tx.get(LAST_NUMBERS, role.to_string())? < Some(id.0) {
+        tx.put(LAST_NUMBERS, role.to_string(), &id.0);
+    }
+    Ok(id)
+}
+
+fn draw_number(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataError> {
+    let mut id = NodeId(tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0).saturating_add(1));
+    while role == Role::Storage && NODES.contains(&tx.state, id)? {
+        id.0 += 1;
+    }
+    tx.put(LAST_NUMBERS, role.to_string(), &id.0);
+    Ok(id)
+}
+
+/// For a recovery: skips the numbers that may have been given out since the state was saved. Drops the invitations, which may have been
+/// used up or revoked since.
+pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+    if LAST_NUMBERS.contains(&tx.state, Role::Host.to_string())? {
+        for role in NUMBERED {
+            let last = tx.get(LAST_NUMBERS, role.to_string())?.unwrap_or(0);
+            tx.put(LAST_NUMBERS, role.to_string(), &(last + SKIPPED_NUMBERS));
+        }
+    }
+    invitation::invitations(&tx.state)?.iter().for_each(|invitation| tx.delete(INVITATIONS, invitation.key));
+    Ok(())
+}
+
+/// Returns the name and the record of the host with this key.
+///
+/// # Errors
+/// [`JoinRefusal::UnknownHost`].
+pub fn host_of(view: &dyn StateReader, key: KeyId) -> Result<(String, HostRecord), MetadataError> {
+    let holder = HOLDERS.get(view, key)?.filter(|holder| holder.role == Role::Host);
+    let name = holder.and_then(|holder| holder.host).ok_or(JoinRefusal::UnknownHost)?;
+    Ok((name.clone(), HOSTS.referred(view, name)?))
+}
+
+/// Returns the nodes of the host with this name, also the removed ones. A host that has not joined has none.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn nodes_of_host(view: &dyn StateReader, name: &str) -> Result<Vec<NodeName>, StateError> {
+    Ok(HOSTS.get(view, name.to_owned())?.into_iter().flat_map(|host| host.nodes.into_keys()).collect())
+}
+
+/// Removes a host. The leader has checked that it has no member of the metadata cluster.
+pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Result<(), MetadataError> {
+    let host = tx.get(HOSTS, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
+    for node in host.nodes.keys().filter(|node| node.role == Role::Storage) {
+        if tx.node(node.id)?.is_some_and(|record| record.mode != NodeMode::Removed) {
+            return Err(JoinRefusal::HostHasNode(*node).into());
+        }
+    }
+    for key in host.nodes.into_values().chain([host.key]) {
+        revocation::revoke(tx, &Revoked::Key(key))?;
+        tx.delete(HOLDERS, key);
+    }
+    tx.delete(HOSTS, name.clone());
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! Makes, checks and revokes invitations.
+
+use super::revocation::is_revoked;
+use crate::id::KeyId;
+use crate::limit::INVITATIONS_MAX;
+use crate::meta::state::{INVITATIONS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, Principal, RevokeInvitation, Revoked};
+use crate::refusal::Refusal;
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+
+/// Adds an invitation, and drops the expired ones. Returns false if the cluster has it already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddInvitation {
+    /// The invitation.
+    pub info: InvitationInfo,
+    /// The time by the clock of the leader.
+    pub now: WallTime,
+}
+
+pub fn add(tx: &mut Transaction<'_>, AddInvitation { info, now }: &AddInvitation) -> Result<bool, MetadataError> {
+    if INVITATIONS.contains(&tx.state, info.key)? {
+        return Ok(false);
+    }
+    check_user(&tx.state, &info.role)?;
+    let (expired, valid): (Vec<_>, Vec<_>) = invitations(&tx.state)?.into_iter().partition(|it| it.expires <= *now);
+    if valid.len() >= INVITATIONS_MAX {
+        return Err(JoinRefusal::TooManyInvitations.into());
+    }
+    expired.iter().for_each(|invitation| tx.delete(INVITATIONS, invitation.key));
+    tx.put(INVITATIONS, info.key, info);
+    Ok(true)
+}
+
+/// Returns false if the invitation was revoked before.
+pub fn revoke(tx: &mut Transaction<'_>, &RevokeInvitation { key }: &RevokeInvitation) -> Result<bool, MetadataError> {
+    let info = tx.get(INVITATIONS, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
+    let is_new = !info.is_revoked;
+    tx.put(INVITATIONS, key, &InvitationInfo { is_revoked: true, ..info });
+    Ok(is_new)
+}
+
+/// Returns all invitations, also some that have expired.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn invitations(view: &dyn StateReader) -> Result<Vec<InvitationInfo>, StateError> {
+    Ok(INVITATIONS.range(..).rows(view, INVITATIONS_MAX)?.into_iter().map(|(_, info)| info).collect())
+}
+
+/// Returns the invitation with this key, if it is valid at the time `now`. It may be used up.
+///
+/// # Errors
+/// The [`JoinRefusal`] that says why it is not.
+pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Result<InvitationInfo, MetadataError> {
+    let info = INVITATIONS.get(view, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
+    // A removed admin must not come back with an invitation that was made in advance.
+    if info.is_revoked || is_revoked(view, &Revoked::User(info.by.clone()))? {
+        return Err(JoinRefusal::Revoked.into());
+    } else if info.expires <= now {
+        return Err(JoinRefusal::Expired.into());
+    }
+    check_user(view, &info.role).map(|()| info)
+}
+
+fn check_user(view: &dyn StateReader, role: &InvitedRole) -> Result<(), MetadataError> {
+    let (InvitedRole::User(user) | InvitedRole::Admin(user)) = role else { return Ok(()) };
+    if !Principal::is_name(user) {
+        return Err(Refusal::Malformed.into());
+    } else if is_revoked(view, &Revoked::User(user.clone()))? {
+        return Err(Refusal::UserRemoved { user: user.clone() }.into());
+    }
+    Ok(())
+}

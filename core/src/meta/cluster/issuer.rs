@@ -1,0 +1,113 @@
+//! The intermediate authority with which the cluster signs, and the keys for which it does so.
+//!
+//! Whoever has the key of an earlier issuer can forge certificates, but cannot use the private keys of the holders. So a renewal
+//! depends on the record of its key, and on nothing that the old certificate says.
+
+use super::revocation::is_revoked;
+use crate::id::{KeyId, NodeId, Role};
+use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
+use crate::meta::record::{IssuerRecord, SecretRecord};
+use crate::meta::state::{HOLDERS, ISSUER, NODES, SECRETS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, Revoked, SetIssuer};
+use crate::refusal::Refusal;
+use serde::{Deserialize, Serialize};
+
+/// Records the holder of a key that the root key has certified, unless the key has one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordHolder {
+    /// The key.
+    pub key: KeyId,
+    /// What its certificate says.
+    pub holder: KeyHolder,
+}
+
+/// Replaces the issuer. The leader has checked its certificate.
+pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), MetadataError> {
+    let SetIssuer { certificate, id, key } = command.clone();
+    let mut issuers = issuers(&tx.state)?;
+    if issuers.iter().any(|known| known.id == id) || is_revoked(&tx.state, &Revoked::Key(id))? {
+        return Err(JoinRefusal::ForeignIssuer.into());
+    } else if issuers.len() >= ISSUERS_MAX {
+        return Err(Refusal::TooLarge.into());
+    }
+    issuers.push(IssuerInfo { id, known_to: None });
+    tx.put(ISSUER, (), &IssuerRecord { certificate, issuers });
+    tx.put(SECRETS, (), &SecretRecord { issuer: Some(key), ..SecretRecord::read(&tx.state)? });
+    Ok(())
+}
+
+/// Notes that a removed metadata node knows the keys of all issuers so far.
+pub fn expose(tx: &mut Transaction<'_>, node: NodeId) -> Result<(), MetadataError> {
+    if let Some(mut record) = tx.get(ISSUER, ())? {
+        record.issuers.iter_mut().for_each(|issuer| issuer.known_to = Some(node));
+        tx.put(ISSUER, (), &record);
+    }
+    Ok(())
+}
+
+/// Returns the issuers that are not revoked. The cluster signs with the last one.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn issuers(view: &dyn StateReader) -> Result<Vec<IssuerInfo>, StateError> {
+    let mut valid = Vec::new();
+    for issuer in ISSUER.get(view, ())?.into_iter().flat_map(|record| record.issuers) {
+        if !is_revoked(view, &Revoked::Key(issuer.id))? {
+            valid.push(issuer);
+        }
+    }
+    Ok(valid)
+}
+
+/// Returns the certificate and the private key with which the cluster signs.
+///
+/// # Errors
+/// [`JoinRefusal::NoIssuer`], [`JoinRefusal::IssuerLost`].
+pub fn signing_issuer(view: &dyn StateReader) -> Result<SetIssuer, MetadataError> {
+    let IssuerRecord { certificate, issuers } = ISSUER.get(view, ())?.ok_or(JoinRefusal::NoIssuer)?;
+    let id = issuers.last().ok_or_else(|| ISSUER.damaged(()))?.id;
+    Ok(SetIssuer { certificate, id, key: SecretRecord::read(view)?.issuer.ok_or(JoinRefusal::IssuerLost)? })
+}
+
+/// Returns true if a metadata node with a certificate of the issuer `own` should sign a new one, because the cluster has replaced that
+/// issuer. An unknown issuer may be newer than this state.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn is_replaced(view: &dyn StateReader, own: KeyId) -> Result<bool, StateError> {
+    Ok(ISSUER.get(view, ())?.is_some_and(|record| record.issuers.iter().rev().skip(1).any(|earlier| earlier.id == own)))
+}
+
+pub fn record_holder(tx: &mut Transaction<'_>, command: &RecordHolder) -> Result<(), MetadataError> {
+    if !HOLDERS.contains(&tx.state, command.key)? {
+        tx.put(HOLDERS, command.key, &command.holder);
+    }
+    Ok(())
+}
+
+/// Returns for whom a key may be certified again.
+///
+/// # Errors
+/// [`JoinRefusal::UnknownKey`], [`Refusal::Revoked`], [`Refusal::NodeRemoved`].
+pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder, MetadataError> {
+    let holder = HOLDERS.get(view, key)?.ok_or(JoinRefusal::UnknownKey)?;
+    let is_user = matches!(holder.role, Role::Client | Role::Admin);
+    if is_revoked(view, &Revoked::Key(key))? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))? {
+        return Err(Refusal::Revoked.into());
+    }
+    if let Some(node) = holder.node().filter(|node| node.role == Role::Storage)
+        && NODES.get(view, node.id)?.is_some_and(|record| record.mode == NodeMode::Removed)
+    {
+        return Err(Refusal::NodeRemoved.into());
+    }
+    Ok(holder)
+}
+
+/// Returns up to [`LIST_PAGE_MAX`] certified keys that follow the key `after`.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn holders(view: &dyn StateReader, after: Option<KeyId>) -> Result<Vec<(KeyId, KeyHolder)>, StateError> {
+    HOLDERS.range(..).after_key(after).rows(view, LIST_PAGE_MAX)
+}

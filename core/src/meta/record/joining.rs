@@ -1,0 +1,24 @@
+//! The records of hosts, and of the issuer.
+
+use crate::id::{KeyId, NodeName};
+use crate::model::IssuerInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A machine that has joined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostRecord {
+    /// The key of the host itself.
+    pub key: KeyId,
+    /// Its nodes and their keys, also the removed ones.
+    pub nodes: BTreeMap<NodeName, KeyId>,
+}
+
+/// The intermediate authorities of the cluster, without private keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuerRecord {
+    /// The certificate of the one with which the cluster signs, in DER.
+    pub certificate: Vec<u8>,
+    /// That one is last. The others may be revoked.
+    pub issuers: Vec<IssuerInfo>,
+}

@@ -1,0 +1,152 @@
+//! Invitations, hosts, the issuer, and a cluster that begins with one disk.
+
+use super::*;
+use crate::id::{KeyId, Role};
+use crate::model::{
+    InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost, RevokeInvitation, Revoked,
+    SetIssuer, SetNodeMode,
+};
+use crate::quorum::WriteQuorum;
+use crate::time::WallTime;
+
+const NOW: WallTime = WallTime(1000);
+
+fn key(number: u8) -> KeyId {
+    KeyId([number; 16])
+}
+
+pub fn invite(machine: &mut Machine, id: u8, role: InvitedRole, uses: u32) {
+    let (expires, by) = (WallTime(NOW.0 + 1), "root".to_owned());
+    let info = InvitationInfo { key: key(id), role, uses, used: 0, expires, by, is_revoked: false };
+    assert_eq!(machine.apply(AddInvitation { info, now: NOW }), Ok(true));
+}
+
+pub fn enrolment(sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Enrol {
+    let nodes = nodes.iter().map(|(role, id)| (*role, key(*id))).collect();
+    Enrol { sender: key(sender), holder: key(holder), name: "oak".to_owned(), nodes, now: NOW }
+}
+
+/// Returns the names that the keys get.
+fn join(machine: &mut Machine, sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Result<String, Refusal> {
+    let holders = machine.apply(enrolment(sender, holder, nodes))?.holders;
+    Ok(holders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+}
+
+pub fn issuer(number: u8) -> SetIssuer {
+    SetIssuer { certificate: vec![number], id: key(number), key: PrivateKey([number; 32]) }
+}
+
+#[test]
+fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
+    let mut machine = Machine::with_nodes(2);
+    invite(&mut machine, 1, InvitedRole::Storage, 2);
+    let disks = [(Role::Storage, 11), (Role::Storage, 12)];
+    for _ in 0..3 {
+        assert_eq!(join(&mut machine, 1, 10, &disks).unwrap(), "host oak, storage-3, storage-4");
+    }
+    assert_eq!(join(&mut machine, 1, 20, &disks), Err(JoinRefusal::KeyInUse.into()));
+    assert_eq!(join(&mut machine, 1, 20, &[(Role::Metadata, 21)]), Err(JoinRefusal::OtherRole.into()));
+    assert_eq!(join(&mut machine, 1, 20, &[(Role::Storage, 21)]).unwrap(), "host oak-2, storage-5");
+    assert_eq!(join(&mut machine, 1, 30, &[(Role::Storage, 31)]), Err(JoinRefusal::UsedUp.into()));
+    assert_eq!(join(&mut machine, 1, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UsedUp.into()));
+    assert!(join(&mut machine, 1, 10, &disks).is_ok(), "a repetition needs no use");
+
+    assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]).unwrap(), "host oak, storage-6");
+    assert_eq!(join(&mut machine, 11, 11, &[(Role::Storage, 14)]), Err(JoinRefusal::UnknownHost.into()));
+    invite(&mut machine, 2, InvitedRole::Gateway, 1);
+    join(&mut machine, 2, 40, &[(Role::Gateway, 41)]).unwrap();
+    assert_eq!(join(&mut machine, 40, 40, &[(Role::Storage, 42)]), Err(JoinRefusal::OtherRole.into()));
+}
+
+#[test]
+fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
+    type Ending = fn(&mut Machine, &mut Enrol);
+    let endings: [(Ending, JoinRefusal); 4] = [
+        (|_, command| command.now.0 += 1, JoinRefusal::Expired),
+        (|machine, _| assert_eq!(machine.apply(RevokeInvitation { key: key(1) }), Ok(true)), JoinRefusal::Revoked),
+        (
+            |machine, _| {
+                assert_eq!(machine.apply(RecordRevocations { entries: vec![Revoked::User("root".into())] }), Ok(1))
+            },
+            JoinRefusal::Revoked,
+        ),
+        (|machine, _| _ = super::recovery::recover(machine, 0), JoinRefusal::UnknownInvitation),
+    ];
+    for (end, refusal) in endings {
+        let (mut machine, mut command) = (Machine::with_nodes(0), enrolment(1, 10, &[]));
+        invite(&mut machine, 1, InvitedRole::Admin("bob".into()), 1);
+        end(&mut machine, &mut command);
+        assert_eq!(machine.apply(command), Err(refusal.into()));
+    }
+}
+
+#[test]
+fn only_a_known_key_that_is_not_barred_is_renewed() {
+    let mut machine = Machine::with_nodes(3);
+    invite(&mut machine, 1, InvitedRole::Storage, 1);
+    invite(&mut machine, 2, InvitedRole::User("alice".into()), 1);
+    join(&mut machine, 1, 10, &[(Role::Storage, 11)]).unwrap();
+    join(&mut machine, 2, 20, &[]).unwrap();
+    let renew =
+        |machine: &Machine, id| query(renewable_holder(&machine.state, key(id))).map(|holder| holder.to_string());
+    let holder = KeyHolder { role: Role::Admin, name: "mallory".into(), host: None };
+    machine.apply(RecordHolder { key: key(20), holder }).unwrap();
+    assert_eq!(
+        [1, 11, 20].map(|id| renew(&machine, id)),
+        [Err(JoinRefusal::UnknownKey.into()), Ok("storage-4".into()), Ok("client alice".into())]
+    );
+
+    machine.register(4, 4, 4).unwrap();
+    let remove = || RemoveHost { name: "oak".into() };
+    assert!(matches!(machine.once(remove()), Err(Refusal::Join(JoinRefusal::HostHasNode(_)))));
+    machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
+    machine.apply(RecordRevocations { entries: vec![Revoked::User("alice".into())] }).unwrap();
+    assert_eq!([11, 20].map(|id| renew(&machine, id)), [Err(Refusal::NodeRemoved), Err(Refusal::Revoked)]);
+    machine.once(remove()).unwrap();
+    assert!([10, 11].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
+}
+
+#[test]
+fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
+    let mut machine = Machine::with_nodes(0);
+    let exposed =
+        |machine: &Machine| issuers(&machine.state).unwrap().iter().map(|it| it.known_to.is_some()).collect::<Vec<_>>();
+    let revoke = |machine: &mut Machine, id| machine.once(CheckedRevokeKey { key: key(id), sender: key(99) });
+    machine.once(issuer(1)).unwrap();
+    machine.apply(RecordRevocations { entries: vec![Revoked::Member(NodeId(2))] }).unwrap();
+    assert_eq!(revoke(&mut machine, 1), Err(JoinRefusal::IssuerInUse.into()));
+    machine.once(issuer(2)).unwrap();
+    assert_eq!(exposed(&machine), [true, false]);
+    assert_eq!([1, 2, 3].map(|id| is_replaced(&machine.state, key(id)).unwrap()), [true, false, false]);
+    revoke(&mut machine, 1).unwrap();
+    assert_eq!((exposed(&machine), query(signing_issuer(&machine.state))), (vec![false], Ok(issuer(2))));
+    assert_eq!(machine.once(issuer(1)), Err(JoinRefusal::ForeignIssuer.into()));
+}
+
+#[test]
+fn a_backup_has_no_key_of_an_issuer() {
+    let mut machine = Machine::with_nodes(0);
+    machine.once(issuer(1)).unwrap();
+    let mut entry = machine.log.last().unwrap().clone();
+    entry.command.hide_secrets();
+    assert_eq!(entry.command, Command::SetIssuer(SetIssuer { key: PrivateKey::HIDDEN, ..issuer(1) }));
+}
+
+#[test]
+fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
+    let founded = |disks: &[(Role, u8)]| {
+        let mut machine = Machine::with_nodes(0);
+        invite(&mut machine, 1, InvitedRole::Storage, 1);
+        join(&mut machine, 1, 10, disks).unwrap();
+        machine.register(1, 1, 1).unwrap();
+        machine
+    };
+    let needed = |machine: &Machine| quorum(&machine.state, 3).unwrap();
+    assert_eq!(needed(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])), WriteQuorum::anywhere(2));
+    assert_eq!(needed(&Machine::with_nodes(1)), WriteQuorum::anywhere(2));
+
+    let mut machine = founded(&[(Role::Storage, 11)]);
+    assert_eq!(needed(&machine), WriteQuorum::anywhere(1));
+    machine.register(2, 2, 2).unwrap();
+    assert_eq!(needed(&machine), WriteQuorum::anywhere(2));
+}

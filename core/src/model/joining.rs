@@ -1,0 +1,214 @@
+//! Invitations, the holders of keys, and the issuer that signs their certificates. See ADR 0048.
+
+use crate::checksum::Digest;
+use crate::id::{KeyId, NodeId, NodeName, Role};
+use crate::limit::{HOST_NODES_MAX, INVITATIONS_MAX};
+use crate::time::WallTime;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+/// An Ed25519 public key (RFC 8032, section 5.1.5).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicKey(pub [u8; 32]);
+
+impl PublicKey {
+    /// What precedes the key in its `SubjectPublicKeyInfo` (RFC 8410, section 4).
+    const PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+
+    /// Reads a `SubjectPublicKeyInfo` in DER. Returns `None` for other kinds of keys.
+    #[must_use]
+    pub fn from_der(der: &[u8]) -> Option<PublicKey> {
+        der.strip_prefix(&PublicKey::PREFIX)?.try_into().ok().map(PublicKey)
+    }
+
+    /// Returns the `SubjectPublicKeyInfo` in DER.
+    #[must_use]
+    pub fn to_der(self) -> Vec<u8> {
+        [&PublicKey::PREFIX[..], &self.0].concat()
+    }
+
+    /// Returns the id of the key.
+    #[must_use]
+    pub fn id(self) -> KeyId {
+        let digest = Digest::of(&self.to_der());
+        KeyId(std::array::from_fn(|byte| digest.0[byte]))
+    }
+}
+
+/// An Ed25519 private key (RFC 8032, section 5.1.5).
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrivateKey(pub [u8; 32]);
+
+impl PrivateKey {
+    /// Stands for a key where it must not appear.
+    pub const HIDDEN: PrivateKey = PrivateKey([0; 32]);
+}
+
+impl fmt::Debug for PrivateKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PrivateKey(hidden)")
+    }
+}
+
+/// What an invitation lets its holder become.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InvitedRole {
+    /// A host with storage nodes.
+    Storage,
+    /// A host with a metadata node, and with storage nodes if it has disks for them.
+    Metadata,
+    /// A host with an S3 gateway.
+    Gateway,
+    /// A client of the user with this name.
+    User(String),
+    /// An administrator with this name.
+    Admin(String),
+}
+
+impl fmt::Display for InvitedRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            InvitedRole::Storage => f.write_str("storage"),
+            InvitedRole::Metadata => f.write_str("metadata"),
+            InvitedRole::Gateway => f.write_str("gateway"),
+            InvitedRole::User(name) => write!(f, "user {name}"),
+            InvitedRole::Admin(name) => write!(f, "admin {name}"),
+        }
+    }
+}
+
+/// An invitation, without its private key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InvitationInfo {
+    /// The id of its key, which is also the id of the invitation.
+    pub key: KeyId,
+    /// What it is for.
+    pub role: InvitedRole,
+    /// How often it can be used.
+    pub uses: u32,
+    /// How often it was used.
+    pub used: u32,
+    /// When it expires, by the clock of the leader.
+    pub expires: WallTime,
+    /// The administrator who has made it.
+    pub by: String,
+    /// True if an administrator has revoked it.
+    pub is_revoked: bool,
+}
+
+/// Revokes an invitation. Those who have joined with it stay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokeInvitation {
+    /// The id of the invitation.
+    pub key: KeyId,
+}
+
+/// For whom the cluster has certified a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyHolder {
+    /// The role in the certificates.
+    pub role: Role,
+    /// The name in the certificates: that of a user, or the number of a node or host.
+    pub name: String,
+    /// The name of the host that has the key, unless it belongs to a user.
+    pub host: Option<String>,
+}
+
+impl KeyHolder {
+    /// Returns the name of the holder, if it is a node or gateway.
+    #[must_use]
+    pub fn node(&self) -> Option<NodeName> {
+        format!("{}-{}", self.role, self.name).parse().ok()
+    }
+}
+
+impl fmt::Display for KeyHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.node(), &self.host) {
+            (Some(node), _) => node.fmt(f),
+            (None, Some(host)) => write!(f, "host {host}"),
+            (None, None) => write!(f, "{} {}", self.role, self.name),
+        }
+    }
+}
+
+/// Removes a host whose nodes were removed, and revokes all its keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveHost {
+    /// The name of the host.
+    pub name: String,
+}
+
+/// Makes an intermediate authority the one with which the cluster signs. The earlier ones stay valid until they are revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetIssuer {
+    /// Its certificate in DER, which the root key has signed.
+    pub certificate: Vec<u8>,
+    /// The id of its key.
+    pub id: KeyId,
+    /// Its private key. Backups do not contain it.
+    pub key: PrivateKey,
+}
+
+/// An intermediate authority of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuerInfo {
+    /// The id of its key.
+    pub id: KeyId,
+    /// A metadata node that knows its private key, and was removed.
+    pub known_to: Option<NodeId>,
+}
+
+/// Why a request about invitations, hosts or certificates is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum JoinRefusal {
+    /// The cluster has no invitation with this key.
+    #[error("the cluster does not know this invitation")]
+    UnknownInvitation,
+    /// The invitation has expired.
+    #[error("the invitation has expired")]
+    Expired,
+    /// The invitation was used as often as it may be.
+    #[error("the invitation is used up")]
+    UsedUp,
+    /// The invitation was revoked.
+    #[error("the invitation was revoked")]
+    Revoked,
+    /// The invitation or the host does not allow these nodes.
+    #[error("the invitation is for another role")]
+    OtherRole,
+    /// There are [`INVITATIONS_MAX`] invitations.
+    #[error("there are {INVITATIONS_MAX} invitations that have not expired")]
+    TooManyInvitations,
+    /// The host has had [`HOST_NODES_MAX`] nodes.
+    #[error("a host cannot have more than {HOST_NODES_MAX} nodes")]
+    TooManyNodes,
+    /// A key in the request belongs to somebody else.
+    #[error("this key is in use for another node or user")]
+    KeyInUse,
+    /// The clock of the sender differs from that of the leader by this much.
+    #[error("the clocks of this machine and of the cluster differ by {} minutes", .0.as_secs() / 60)]
+    ClockDiffers(Duration),
+    /// The cluster has its certificates from an authority outside.
+    #[error("this cluster signs no certificates: they come from an authority outside")]
+    NoIssuer,
+    /// The metadata was recovered from a backup, which lacks the key of the issuer.
+    #[error("the cluster has lost its signing key in a recovery; run `dfs-cli certs rotate`")]
+    IssuerLost,
+    /// The root key of this cluster has not signed the issuer, or it is revoked.
+    #[error("this is not the recovery key of this cluster")]
+    ForeignIssuer,
+    /// The issuer with which the cluster signs cannot be revoked.
+    #[error("the cluster signs with this key; `dfs-cli certs rotate` replaces it")]
+    IssuerInUse,
+    /// The cluster has not certified this key, or a recovery has lost the record.
+    #[error("the cluster does not know this key; renew it with `dfs-cli certs renew --recovery-key FILE`")]
+    UnknownKey,
+    /// No host with this name has joined.
+    #[error("the cluster does not know this host")]
+    UnknownHost,
+    /// The host cannot be removed before this node.
+    #[error("{0} of this host is still in the cluster")]
+    HostHasNode(NodeName),
+}

@@ -1,0 +1,74 @@
+//! Stories about a cluster that signs and renews its certificates.
+
+use super::{Stage, Story, kib, mib, seconds, story};
+use crate::fault::FaultKind::{PowerCut, Stop};
+use crate::stage::Nodes::{Follower, Metadata, Storage};
+use dfs_core::wire::metadata::Health;
+
+pub(super) fn all() -> Vec<Story> {
+    vec![
+        story("three-years", 3, 4, three_years)
+            .with_root()
+            .shows("Certificates renew themselves for three years, and machines that were off for six months come back (162)."),
+        story("off-for-a-year", 3, 4, off_for_a_year)
+            .with_root()
+            .shows("Metadata nodes sign their own expired certificates, and the recovery key renews that of a storage node (162)."),
+        story("rotation", 3, 4, rotation)
+            .with_root()
+            .shows("The issuer is replaced during an upload, and nodes that were off meanwhile come back (163)."),
+    ]
+}
+
+async fn begin(stage: &Stage<'_>) {
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.upload("first", kib(300)).await;
+}
+
+async fn three_years(stage: &Stage<'_>) {
+    begin(stage).await;
+    // The machines are switched off just before their first renewal.
+    stage.pass_days(119).await;
+    let off = [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
+    stage.pass_days(183).await;
+    for node in off {
+        stage.recover(node).await;
+    }
+    stage.until_whole().await;
+    for year in 1..=3 {
+        stage.pass_days(270).await;
+        // Open connections would hide a certificate that new ones refuse.
+        stage.blackout().await;
+        stage.recover_all().await;
+        stage.until_whole().await;
+        stage.upload(&format!("later-{year}"), kib(100)).await;
+    }
+}
+
+async fn off_for_a_year(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.inject(Stop, Storage(1)).await;
+    stage.inject(Stop, Metadata(3)).await;
+    stage.pass_days(380).await;
+    stage.recover_all().await;
+    stage.expect_health_for(seconds(20), Storage(1), &[Health::Dead]).await;
+    stage.renew_with_root(Storage(1)).await;
+    stage.until_whole().await;
+    stage.until_renewed().await;
+}
+
+async fn rotation(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.inject(PowerCut, Storage(1)).await;
+    stage.inject(PowerCut, Follower).await;
+    for round in 0..2 {
+        stage.wait(seconds(5)).await;
+        let upload = stage.upload(&format!("during-{round}"), mib(6)).spawn();
+        stage.rotate_issuer().await;
+        upload.await;
+        stage.until_renewed().await;
+    }
+    stage.recover_all().await;
+    stage.within(seconds(20)).until_whole().await;
+    stage.until_renewed().await;
+}

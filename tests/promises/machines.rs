@@ -1,0 +1,188 @@
+//! Tests clusters that machines and users join by invitation. Each machine is a directory and a loopback address.
+
+mod certificates;
+mod disks;
+mod joining;
+
+use crate::cluster::{ClusterPermit, CommandResult, bytes, executable, finish, signal, wait_until};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// Some machines, numbered from 1. Commands run in one directory, which is also the home of the administrator.
+pub struct Site {
+    directory: TempDir,
+    /// The first three parts of the addresses.
+    network: String,
+    services: RefCell<BTreeMap<u8, Child>>,
+    _permit: ClusterPermit,
+}
+
+impl Site {
+    pub fn new() -> Site {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let network = format!("127.{}.{}", 1 + std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
+        Site {
+            _permit: ClusterPermit::acquire(),
+            directory: TempDir::new().unwrap(),
+            network,
+            services: RefCell::default(),
+        }
+    }
+
+    /// Returns a cluster of machine 1 with these disks. It notices failures within seconds.
+    pub fn founded(disks: &str) -> Site {
+        let site = Site::new();
+        site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
+        site.start(1);
+        site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
+            .succeeds();
+        site
+    }
+
+    /// Returns a cluster of three machines, each with a metadata node and a disk.
+    pub fn of_three() -> Site {
+        let site = Site::founded("a1");
+        let invitation = site.invite("metadata --uses 2");
+        for machine in [2, 3] {
+            site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
+            site.start(machine);
+        }
+        site.until_whole(3, 3);
+        site
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().canonicalize().unwrap().join(name)
+    }
+
+    pub fn address(&self, machine: u8) -> String {
+        format!("{}.{machine}", self.network)
+    }
+
+    /// Returns the options that give a machine its address and its name.
+    pub fn host(&self, machine: u8) -> String {
+        format!("--address {} --name m{machine}", self.address(machine))
+    }
+
+    pub fn command(&self, machine: u8, line: &str) -> Command {
+        let mut command = executable();
+        command.args(line.split_whitespace()).current_dir(self.path("")).env("HOME", self.path("home"));
+        command
+            .env("DFS_MACHINE", self.path(&format!("m{machine}")))
+            .env_remove("XDG_CONFIG_HOME")
+            .env_remove("XDG_STATE_HOME");
+        command
+    }
+
+    pub fn run(&self, machine: u8, line: &str) -> CommandResult {
+        CommandResult::run(self.command(machine, line))
+    }
+
+    /// Runs a command on a machine without nodes.
+    pub fn admin(&self, line: &str) -> CommandResult {
+        self.run(0, line)
+    }
+
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.admin(&format!("{line} --json")).stdout).unwrap_or_default()
+    }
+
+    pub fn invite(&self, terms: &str) -> String {
+        self.admin(&format!("invite {terms}")).succeeds().stdout.trim().to_owned()
+    }
+
+    pub fn join(&self, machine: u8, invitation: &str, options: &str) -> CommandResult {
+        self.run(machine, &format!("join {invitation} {} {options}", self.host(machine)))
+    }
+
+    /// Starts the service of a machine.
+    pub fn start(&self, machine: u8) {
+        self.start_as(machine, self.command(machine, "serve"));
+    }
+
+    pub fn start_as(&self, machine: u8, mut command: Command) {
+        // The default is a share of the file system, which this machine may not have free.
+        let settings = self.path(&format!("m{machine}/machine.toml"));
+        let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
+        table["settings"]["storage"] = toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
+        table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
+        fs::write(settings, table.to_string()).unwrap();
+        let log = File::options().append(true).create(true).open(self.path(&format!("m{machine}.log"))).unwrap();
+        assert!(self.services.borrow_mut().insert(machine, command.stderr(log).spawn().unwrap()).is_none());
+    }
+
+    /// Stops the service of a machine, and returns its exit code.
+    pub fn stop(&self, machine: u8) -> Option<i32> {
+        let service = self.services.borrow_mut().remove(&machine).unwrap();
+        signal(&service, Signal::TERM);
+        finish(service, Duration::from_secs(80)).status.code()
+    }
+
+    pub fn log(&self, machine: u8) -> String {
+        fs::read_to_string(self.path(&format!("m{machine}.log"))).unwrap_or_default()
+    }
+
+    /// Returns the state of each storage node.
+    pub fn states(&self) -> BTreeMap<String, String> {
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        let nodes = self.json("nodes")["storage"].as_array().cloned().unwrap_or_default();
+        nodes.iter().map(|node| (text(&node["name"]), text(&node["state"]))).collect()
+    }
+
+    pub fn until_state(&self, node: &str, state: &str) {
+        wait_until(&format!("{node} is {state}"), || self.states().get(node).is_some_and(|found| found == state));
+    }
+
+    /// Waits until the cluster has this many working metadata and storage nodes, and no others.
+    pub fn until_whole(&self, metadata: usize, storage: usize) {
+        wait_until("all nodes work", || {
+            let (members, states) = (self.json("nodes")["metadata"].as_array().map_or(0, Vec::len), self.states());
+            let are_alive = states.len() == storage && states.values().all(|state| state == "alive");
+            are_alive && members == metadata && !self.problems().iter().any(|kind| kind == "metadata_nodes_degraded")
+        });
+    }
+
+    /// Returns the kinds of the problems that `status` lists.
+    pub fn problems(&self) -> Vec<String> {
+        let problems = self.json("status")["problems"].as_array().cloned().unwrap_or_default();
+        problems.iter().map(|problem| problem["kind"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Uploads the file `file-SEED`.
+    pub fn put(&self, seed: u64) {
+        fs::write(self.path("source"), bytes(1_500_000, seed)).unwrap();
+        self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB")).succeeds();
+    }
+
+    /// Checks what [`Site::put`] has uploaded.
+    pub fn check(&self, seed: u64) {
+        let _ = fs::remove_file(self.path("copy"));
+        self.admin(&format!("download --name file-{seed} --out copy")).succeeds();
+        assert!(fs::read(self.path("copy")).unwrap() == bytes(1_500_000, seed));
+    }
+
+    /// Waits until all chunks have all their copies, in the right places.
+    pub fn until_repaired(&self) {
+        wait_until("fsck succeeds", || self.admin("fsck").code == 0);
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for (machine, mut service) in self.services.take() {
+            // The nodes end with it.
+            let _ = service.kill().and_then(|()| service.wait());
+            if std::thread::panicking() {
+                eprintln!("the log of machine {machine}:\n{}", self.log(machine));
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Tests `serve`, `disks` and `doctor`.
+
+use super::Site;
+use crate::cluster::{TIMEOUT, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+
+/// Returns the process of a storage node.
+fn process(site: &Site, machine: u8, node: u64) -> Pid {
+    let wanted = format!("node\0storage\0--node\0{node}\0--machine\0{}\0", site.path(&format!("m{machine}")).display());
+    let is_it = |entry: &fs::DirEntry| {
+        fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted))
+    };
+    let found = fs::read_dir("/proc").unwrap().flatten().find(is_it).expect("the node runs");
+    Pid::from_raw(found.file_name().to_str().unwrap().parse().unwrap()).unwrap()
+}
+
+/// Tests promise 164 (`docs/PROMISES.md`).
+#[test]
+fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
+    let site = Site::founded("a b c d");
+    site.until_whole(1, 4);
+    site.put(1);
+    site.until_repaired();
+    let others = || [1, 2].map(|node| process(&site, 1, node));
+    let before = others();
+
+    let killed = process(&site, 1, 3);
+    kill_process(killed, Signal::KILL).unwrap();
+    wait_until("the node was restarted", || site.log(1).contains("storage-3 has ended"));
+    kill_process(process(&site, 1, 4), Signal::STOP).unwrap();
+    site.until_state("storage-4", "dead");
+    site.until_state("storage-3", "alive");
+    site.put(2);
+    kill_process(process(&site, 1, 4), Signal::CONT).unwrap();
+    site.until_whole(1, 4);
+    assert_eq!(others(), before);
+
+    assert_eq!(site.stop(1), Some(0));
+    fs::rename(site.path("d"), site.path("unmounted")).unwrap();
+    fs::create_dir(site.path("d")).unwrap();
+    site.start(1);
+    site.until_state("storage-4", "dead");
+    site.check(1);
+    assert!(
+        site.log(1)
+            .contains("check that its disk is mounted; if it was replaced, run `dfs-cli disks replace storage-4`")
+    );
+    assert_eq!(fs::read_dir(site.path("d")).unwrap().count(), 0, "nothing is written to the mount point");
+    let doctor = site.run(1, "doctor").fails(1, "found 1 problem").stdout;
+    assert!(
+        doctor.contains("/d does not have the data of its node") && doctor.contains("the leader reaches all UDP ports"),
+        "{doctor}"
+    );
+    fs::rename(site.path("unmounted"), site.path("d")).unwrap();
+    site.until_whole(1, 4);
+    site.run(1, "doctor").succeeds();
+}
+
+#[test]
+fn disks_are_added_replaced_and_removed_while_the_service_runs() {
+    let site = Site::founded("a b c");
+    site.until_whole(1, 3);
+    site.put(1);
+    site.run(1, "disks remove a").fails(6, "3 copies need 3 storage nodes");
+    site.run(1, "disks add d").fails(2, "on the same disk");
+    assert!(site.run(1, "disks add d --same-disk").succeeds().stderr.contains("storage-4"));
+    site.until_whole(1, 4);
+
+    site.run(1, "disks replace b --same-disk").fails(4, "it has the data of storage-2");
+    site.run(1, "disks replace b e --same-disk").fails(6, "still works");
+    site.until_repaired();
+    let failed = process(&site, 1, 2);
+    kill_process(failed, Signal::STOP).unwrap();
+    fs::remove_dir_all(site.path("b")).unwrap();
+    kill_process(failed, Signal::KILL).unwrap();
+    site.until_state("storage-2", "dead");
+    site.run(1, "disks replace storage-2 e --same-disk").succeeds();
+    site.until_whole(1, 4);
+    wait_until("the disk is no longer new", || site.path("e/NODE").exists() && !site.path("e/NEW").exists());
+
+    site.run(1, "disks remove a").succeeds();
+    site.until_whole(1, 3);
+    site.until_repaired();
+    site.check(1);
+    let listed = site.run(1, "disks list").succeeds().stdout;
+    assert!(!listed.contains("storage-1") && listed.contains(site.path("e").to_str().unwrap()), "{listed}");
+}
+
+#[test]
+fn hosts_are_drained_and_removed_as_a_whole() {
+    let site = Site::of_three();
+    site.join(4, &site.invite("storage"), "--data a4 b4 --same-disk --zone west").succeeds();
+    site.start(4);
+    site.until_whole(3, 5);
+    site.put(1);
+    site.until_repaired();
+    assert!(
+        site.admin("nodes")
+            .succeeds()
+            .stdout
+            .lines()
+            .any(|line| line.starts_with("west/m4") && line.contains("2 of 2"))
+    );
+    assert_eq!(site.admin("maintenance --zone west").succeeds().stderr.lines().count(), 2);
+    site.admin("maintenance --host m4 --cancel").succeeds();
+    site.admin("drain --host m5").fails(3, "no storage node on this host");
+    site.admin("nodes remove --host m4").fails(6, "neither dead nor drained");
+    site.admin("drain --host m4").succeeds();
+    site.admin("nodes remove --host m4").succeeds();
+    site.until_whole(3, 3);
+    site.check(1);
+    site.run(4, "disks add c4 --same-disk").fails(11, "revoked");
+    site.run(4, "leave --yes").succeeds();
+}
+
+#[test]
+fn the_service_reports_to_its_manager_and_runs_once() {
+    let site = Site::new();
+    site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
+    let (manager, mut serve) = (UnixDatagram::bind(site.path("notify")).unwrap(), site.command(1, "serve"));
+    manager.set_read_timeout(Some(TIMEOUT)).unwrap();
+    serve.env("NOTIFY_SOCKET", site.path("notify")).env("WATCHDOG_USEC", "900000");
+    site.start_as(1, serve);
+    let receive = || {
+        let mut message = [0; 256];
+        manager.recv(&mut message).map(|length| String::from_utf8_lossy(&message[..length]).into_owned()).unwrap()
+    };
+    assert_eq!(receive(), "READY=1");
+    assert_eq!([receive(), receive()], ["WATCHDOG=1\nSTATUS=running: metadata-1, storage-1"; 2]);
+    site.run(1, "serve").fails(4, "running already");
+    manager.set_nonblocking(true).unwrap();
+    while manager.recv(&mut []).is_ok() {}
+    assert_eq!(site.stop(1), Some(0));
+    while receive() != "STOPPING=1" {}
+}

@@ -1,0 +1,174 @@
+//! Tests `init`, `invite`, `join` and `leave`.
+
+use super::Site;
+use crate::cluster::{CommandResult, wait_until};
+use dfs_client::Invitation;
+use dfs_core::time::DAY_MS;
+use std::fs;
+use std::net::UdpSocket;
+
+/// Tests promise 160 (`docs/PROMISES.md`).
+#[test]
+fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
+    let site = Site::new();
+    site.admin("status").fails(3, "dfs-cli init");
+    site.run(1, "serve").fails(3, "this machine is in no cluster");
+    drop(site);
+
+    let site = Site::founded("a1");
+    site.until_whole(1, 1);
+    site.put(1);
+    let status = site.admin("status").stdout.replace('\n', " ").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(status.contains("needs 2 more metadata nodes and 2 more machines with disks"), "{status}");
+    assert!(status.contains("dfs-cli invite metadata --uses 2"), "{status}");
+
+    let invitation = site.invite("metadata --uses 3");
+    for machine in [2, 3, 4] {
+        let joined = site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
+        assert!(
+            joined.stderr.contains(&format!("storage-{machine} ")) && joined.stderr.contains("UDP 7001-7002"),
+            "{joined:?}"
+        );
+        site.start(machine);
+        site.put(machine.into());
+    }
+    site.until_whole(4, 4);
+    site.until_repaired();
+    assert_eq!(site.json("stat --name file-1")["replication"], 3);
+    assert!(!site.problems().contains(&"incomplete".to_owned()));
+
+    site.run(1, "leave --yes").succeeds();
+    wait_until("the service has ended", || site.log(1).contains("this machine has left"));
+    assert_eq!(site.stop(1), Some(0));
+    assert!(site.path("a1/segments").exists() && !site.path("m1/host.key").exists());
+    // The client file was written when only that machine existed.
+    site.until_whole(3, 3);
+    (1..=4).for_each(|seed| site.check(seed));
+    site.run(2, "leave --yes").fails(6, "3 copies need 3 storage nodes");
+    assert!(site.json("nodes")["storage"].as_array().unwrap().iter().all(|node| node["mode"] == "active"));
+
+    assert!(site.problems().contains(&"issuer_exposed".to_owned()));
+    site.admin("certs rotate").succeeds();
+    assert!(!site.problems().contains(&"issuer_exposed".to_owned()));
+    site.put(5);
+    assert!(
+        (1..=4)
+            .all(|machine| !site.log(machine).contains(&invitation[5..40]) && !site.log(machine).contains("PRIVATE"))
+    );
+}
+
+/// Tests promise 161.
+#[test]
+fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
+    let (site, other) = (Site::founded("a1 b1"), Site::founded("a1"));
+    let line = site.invite("storage");
+    let changed = |change: &dyn Fn(&mut Invitation)| {
+        let mut invitation: Invitation = line.parse().unwrap();
+        change(&mut invitation);
+        invitation.reveal()
+    };
+    let refused = |invitation: &str, options: &str, code, text: &str| {
+        let result = site.join(2, invitation, options).fails(code, text);
+        assert!(!result.stderr.contains(&line[200..240]), "the error repeats the secret");
+        assert!(
+            !site.path("m2/machine.toml").exists() && !site.path("m2/host.key").exists() && !site.path("a2").exists(),
+            "{text}"
+        );
+    };
+    refused(&line[..line.len() - 9], "--data a2", 2, "cut off");
+    refused(&line, "", 2, "--data");
+    refused(&site.invite("user alice"), "--data a2", 2, "this invitation is for user alice");
+    refused(&changed(&|it| it.created.0 += DAY_MS), "--data a2", 6, "the clock of this machine");
+    refused(&changed(&|it| it.expires.0 -= DAY_MS), "--data a2", 11, "the invitation expired");
+    refused(
+        &changed(&|it| it.addresses = vec!["no-such-host.invalid:7001".parse().unwrap()]),
+        "--data a2",
+        5,
+        "cannot resolve",
+    );
+    let elsewhere = format!("{}:7001", other.address(1));
+    refused(&changed(&|it| it.addresses = vec![elsewhere.parse().unwrap()]), "--data a2", 6, "of another cluster");
+    refused(&line, "--data a1", 4, "it has the data of storage-1");
+    refused(&line, "--data a2 b2", 2, "on the same disk");
+    refused(&line, "--data a2 a2", 2, "overlap");
+    refused(&line, "--data no/such", 8, "cannot find");
+    #[allow(clippy::disallowed_methods, reason = "another program has the port")]
+    let taken = UdpSocket::bind((site.address(2), 7002)).unwrap();
+    refused(&line, "--data a2", 1, "cannot use UDP port 7002");
+    drop(taken);
+    site.run(2, &format!("join {line} --data a2 --address 192.0.2.7 --port 17001"))
+        .fails(5, "cannot reach UDP 17002 at 192.0.2.7");
+
+    let revoked = site.invite("storage");
+    site.admin(&format!("invite revoke {revoked}")).succeeds();
+    refused(&revoked, "--data a2", 11, "revoked");
+    let short = site.invite("storage --for 2s");
+    let expires = short.parse::<Invitation>().unwrap().id().to_string();
+    wait_until("it has expired", || !site.admin("invite list --json").stdout.contains(&expires));
+    refused(&short, "--data a2", 11, "expired");
+
+    let mut piped = site.command(2, &format!("join - --data a2 {}", site.host(2)));
+    fs::write(site.path("invitation"), &line).unwrap();
+    piped.stdin(fs::File::open(site.path("invitation")).unwrap());
+    assert!(CommandResult::run(piped).succeeds().stderr.contains("storage-3"));
+    site.join(3, &line, "--data a3").fails(11, "used up");
+    assert!(!site.path("m3/host.key").exists());
+    site.join(2, &other.invite("storage"), "--data b2").fails(4, "another cluster");
+    site.run(1, "init --data c1").fails(4, "belongs to a cluster already");
+}
+
+/// Tests promise 161.
+#[test]
+fn an_interrupted_join_or_init_is_repeated() {
+    let site = Site::new();
+    let init = format!("init --data a1 b1 --same-disk {}", site.host(1));
+    let mut first = site.command(1, &init).spawn().unwrap();
+    wait_until("init has begun", || site.path("m1/metadata-1").exists());
+    first.kill().and_then(|()| first.wait()).unwrap();
+    if site.path("m1/initialising").exists() {
+        site.run(1, "serve").fails(3, "has not finished");
+        site.run(1, &init).succeeds();
+    }
+    site.start(1);
+
+    // The cluster has counted the use, and the machine has ended before it wrote `machine.toml`.
+    let line = site.invite("storage");
+    fs::create_dir_all(site.path("m2/machine.toml.new/blocked")).unwrap();
+    site.join(2, &line, "--data a2").fails(8, "machine.toml");
+    fs::remove_dir_all(site.path("m2/machine.toml.new")).unwrap();
+    assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("storage-3"));
+    assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has joined already"));
+    site.start(2);
+    site.until_whole(1, 3);
+}
+
+#[test]
+fn a_user_joins_with_one_line_and_can_be_locked_out() {
+    let site = Site::founded("a1");
+    let added = site.admin("users add alice --quota 1GiB").succeeds();
+    let alice = |line: &str| {
+        let mut command = site.command(0, line);
+        command.env("HOME", site.path("laptop"));
+        CommandResult::run(command)
+    };
+    let join = format!("join {}", added.stdout);
+    alice(&join).succeeds();
+    alice(&join).succeeds();
+    alice("mkdir home/alice/photos").succeeds();
+    assert!(alice("ls home/alice").succeeds().stdout.contains("photos"));
+    alice("invite admin alice").fails(11, "role admin");
+    assert!(!alice("doctor").succeeds().stdout.contains("problem"));
+
+    let listed = site.admin("certs list").succeeds().stdout;
+    let key = listed.lines().find(|line| line.starts_with("client alice")).unwrap().split_whitespace().nth(3).unwrap();
+    assert!(site.admin(&format!("certs revoke {key}")).succeeds().stderr.contains("client alice"));
+    alice("ls home/alice").fails(11, "revoked");
+    alice(&join).fails(11, "used up");
+    alice(&format!("join {}", site.invite("user alice"))).succeeds();
+    alice("ls home/alice").succeeds();
+
+    let spare = site.invite("user alice");
+    site.admin("users remove alice --yes").succeeds();
+    alice("ls home/alice").fails(11, "revoked");
+    alice(&format!("join {spare}")).fails(6, "was removed");
+}

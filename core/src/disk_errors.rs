@@ -2,7 +2,7 @@
 
 use crate::id::NodeId;
 use crate::location::Domains;
-use crate::quorum::WriteQuorum;
+use crate::quorum::{Topology, WriteQuorum};
 use crate::repair::KnownNodes;
 use crate::settings::ClusterSettings;
 use crate::wire::metadata::NodeMode;
@@ -45,7 +45,7 @@ impl DiskErrors {
         let all: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
         let left: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
         let can_go = nodes.values().all(|facts| facts.mode.stays())
-            && WriteQuorum::new(settings.replication, Domains::count(&all), settings).is_met(&left)
+            && WriteQuorum::new(settings.replication, Topology::of(&all), settings).is_met(&left)
             && left.len() >= usize::from(settings.replication)
             && room >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
         (can_go && (1..=errors).contains(&settings.drain_after_errors)).then_some((node, errors))

@@ -5,7 +5,7 @@
 
 use crate::id::NodeId;
 use crate::location::Domains;
-use crate::quorum::{DomainShortage, WriteQuorum};
+use crate::quorum::{DomainShortage, Topology, WriteQuorum};
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::unit::count;
@@ -51,7 +51,7 @@ pub fn find_risk(
     let domains = |info: &StorageNodeInfo| info.location.domains();
     let left: Vec<Domains> =
         nodes.iter().filter(|info| info.address.node != node).filter(takes_writes).map(domains).collect();
-    let registered = Domains::count(&nodes.iter().map(domains).collect::<Vec<_>>());
+    let registered = Topology::of(&nodes.iter().map(domains).collect::<Vec<_>>());
     let quorum = WriteQuorum::new(settings.replication, registered, settings);
     if left.len() < usize::from(quorum.copies) {
         return Some(MaintenanceRisk::Writes { needed: quorum.copies, left: left.len() });

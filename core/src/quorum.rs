@@ -3,6 +3,7 @@
 //! A write needs W copies, a majority. They must be on W hosts, or on all hosts if fewer are registered. If W is at least
 //! two, they must also be in two zones if three or more are registered, and likewise in two racks. With only two zones,
 //! writes continue while one is down. Dead nodes count as registered, so an outage never weakens the rule.
+//! W is one only while a cluster that was founded with one disk has never had a second one ([`Topology::OneDisk`]).
 //!
 //! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Whatever removes a copy uses
 //! [`keeps_spread`].
@@ -26,6 +27,44 @@ impl Redundancy {
     pub fn copies(self) -> u8 {
         let Redundancy::Copies(copies) = self;
         copies
+    }
+}
+
+/// The storage nodes of a cluster, as far as the write quorum depends on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Topology {
+    /// The cluster was founded with one disk, and has never had a second one.
+    OneDisk,
+    /// The numbers of zones, racks and hosts of all storage nodes that are not removed.
+    Domains([usize; 3]),
+}
+
+impl Topology {
+    /// Counts the failure domains of these storage nodes.
+    #[must_use]
+    pub fn of(nodes: &[Domains]) -> Topology {
+        Topology::Domains(Domains::count(nodes))
+    }
+
+    /// Returns the topology after the storage nodes have changed to `nodes`. No cluster returns to [`Topology::OneDisk`].
+    #[must_use]
+    pub fn with_nodes(self, nodes: &[Domains]) -> Topology {
+        if self == Topology::OneDisk && nodes.len() <= 1 { self } else { Topology::of(nodes) }
+    }
+
+    /// Returns the number of hosts.
+    #[must_use]
+    pub fn hosts(self) -> usize {
+        match self {
+            Topology::OneDisk => 1,
+            Topology::Domains([_, _, hosts]) => hosts,
+        }
+    }
+
+    /// Returns W for chunks with `replication` copies. It does not depend on the settings.
+    #[must_use]
+    pub fn write_copies(self, replication: u8) -> u8 {
+        WriteQuorum::new(replication, self, &ClusterSettings::default()).copies
     }
 }
 
@@ -53,11 +92,10 @@ pub struct DomainShortage {
 }
 
 impl WriteQuorum {
-    /// Returns the rule for chunks with `replication` copies. `registered` has the numbers of zones, racks and hosts of all
-    /// storage nodes that are not removed.
+    /// Returns the rule for chunks with `replication` copies.
     #[must_use]
-    pub fn new(replication: u8, registered: [usize; 3], settings: &ClusterSettings) -> WriteQuorum {
-        let [zones, racks, hosts] = registered;
+    pub fn new(replication: u8, topology: Topology, settings: &ClusterSettings) -> WriteQuorum {
+        let Topology::Domains([zones, racks, hosts]) = topology else { return WriteQuorum::anywhere(1) };
         let spanned = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
         let allowed = usize::try_from(settings.write_domains_max).unwrap_or(usize::MAX);
         WriteQuorum::within(replication, [spanned(zones), spanned(racks), hosts].map(|domains| domains.min(allowed)))
@@ -75,6 +113,13 @@ impl WriteQuorum {
         let copies = write_quorum(replication);
         let widest = [copies.min(2), copies.min(2), copies];
         WriteQuorum { copies, domains: std::array::from_fn(|level| widest[level].min(small(domains[level]).max(1))) }
+    }
+
+    /// Returns the rule for writes to a placement with this many nodes. Only a placement from the time of [`Topology::OneDisk`]
+    /// has fewer than W. Its chunks are written to that disk, and their commit waits until repair has made W copies.
+    #[must_use]
+    pub fn for_placement(self, nodes: usize) -> WriteQuorum {
+        if nodes < usize::from(self.copies) { WriteQuorum::anywhere(1) } else { self }
     }
 
     /// Returns true if copies on these nodes are enough for an acknowledgement. Each node may appear only once.
@@ -133,16 +178,20 @@ mod tests {
             (5, [1, 1, 2], [1, 1, 2]),
             (5, [4, 4, 900], [2, 2, 3]),
         ] {
-            assert_eq!(WriteQuorum::new(replication, registered, &usual).domains, domains, "{registered:?}");
+            assert_eq!(
+                WriteQuorum::new(replication, Topology::Domains(registered), &usual).domains,
+                domains,
+                "{registered:?}"
+            );
         }
         let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..usual.clone() };
-        assert_eq!(WriteQuorum::new(5, [3, 3, 6], &lowered(2)).domains, [2, 2, 2]);
-        assert_eq!(WriteQuorum::new(5, [3, 3, 6], &lowered(1)), WriteQuorum::anywhere(3));
+        assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(2)).domains, [2, 2, 2]);
+        assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(1)), WriteQuorum::anywhere(3));
     }
 
     #[test]
     fn copies_on_one_host_are_not_enough() {
-        let quorum = WriteQuorum::new(3, [1, 1, 3], &ClusterSettings::default());
+        let quorum = WriteQuorum::new(3, Topology::Domains([1, 1, 3]), &ClusterSettings::default());
         assert!(quorum.is_met(&on_hosts(&[1, 2])) && !quorum.is_met(&on_hosts(&[1, 1, 1])));
         let text = quorum.shortage(&on_hosts(&[1, 1])).unwrap().to_string();
         assert_eq!(text, "a durable write needs 2 hosts, and only 1 can take a copy");

@@ -6,6 +6,7 @@
 mod certificates;
 mod copies;
 mod fault;
+mod growth;
 mod history;
 mod lock;
 mod losses;

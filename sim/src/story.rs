@@ -48,6 +48,7 @@ use crate::tenants::TENANTS;
 use crate::test_cluster::TestCluster;
 use crate::verdict::Verdict;
 use crate::world::SimWorld;
+use dfs_core::id::Role;
 use dfs_core::settings::ClusterSettings;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use std::time::Duration;
@@ -60,11 +61,19 @@ pub struct Story {
     name: &'static str,
     sentence: &'static str,
     shape: ClusterShape,
-    begins_at_once: bool,
+    beginning: Beginning,
     large_chunks: bool,
     nodes_per_host: u64,
     known_metadata: &'static [&'static [u64]],
     script: Box<Script>,
+}
+
+/// The state of the cluster at the first step of a story.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Beginning {
+    Whole,
+    AtOnce,
+    WithoutStorage,
 }
 
 /// Creates a scripted test on a cluster with this many metadata and storage nodes.
@@ -73,7 +82,7 @@ fn story(name: &'static str, metadata: u64, storage: u64, script: impl AsyncFn(&
         name,
         sentence: "",
         shape: ClusterShape::of(metadata, storage, 2),
-        begins_at_once: false,
+        beginning: Beginning::Whole,
         large_chunks: false,
         nodes_per_host: 1,
         known_metadata: &[],
@@ -152,7 +161,12 @@ impl Story {
 
     /// Lets the story begin before all nodes have joined the cluster.
     fn begins_at_once(self) -> Story {
-        Story { begins_at_once: true, ..self }
+        Story { beginning: Beginning::AtOnce, ..self }
+    }
+
+    /// Lets the story begin before any storage node has started.
+    fn begins_without_storage(self) -> Story {
+        Story { beginning: Beginning::WithoutStorage, ..self }
     }
 
     /// Makes the story upload files in large chunks, which nodes write in several pieces.
@@ -215,7 +229,11 @@ impl Story {
         let before = alive_tasks();
         let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
-        cluster.start().await?;
+        for member in cluster.members_mut() {
+            if member.name().role == Role::Metadata || self.beginning != Beginning::WithoutStorage {
+                member.start().await?;
+            }
+        }
         let replication = u8::try_from(self.shape.storage.min(3))?;
         cluster.initialise(0, ClusterSettings { replication, ..ClusterSettings::default() }).await?;
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
@@ -223,7 +241,7 @@ impl Story {
         let works: Vec<CheckedUser<'_>> =
             users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, shared: &shared }).collect();
         let cluster = TestCluster::new(world, cluster, &users);
-        if !self.begins_at_once {
+        if self.beginning == Beginning::Whole {
             cluster.until_whole(&users[1]).await?;
         }
         let cluster = Mutex::new(cluster);

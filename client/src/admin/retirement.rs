@@ -4,10 +4,9 @@ use super::Admin;
 use crate::error::ClientError;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
-use dfs_core::location::Domains;
 use dfs_core::maintenance::{check_left, find_risk};
 use dfs_core::name::FileName;
-use dfs_core::quorum::WriteQuorum;
+use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +65,7 @@ impl Admin {
         }
         let domains =
             |nodes: Vec<&StorageNodeInfo>| nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>();
-        let quorum = WriteQuorum::new(settings.replication, Domains::count(&domains(all.iter().collect())), &settings);
+        let quorum = WriteQuorum::new(settings.replication, Topology::of(&domains(all.iter().collect())), &settings);
         check_left(settings.replication, quorum, &domains(others), mode).map_err(ClientError::Refused)
     }
 

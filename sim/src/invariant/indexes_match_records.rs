@@ -12,6 +12,7 @@ use dfs_core::meta::inspect::{
     BlobState, EntryTarget, FREED_QUEUE, RECEIPT_QUEUE, REQUEST_QUEUE, Retention, TrashItem,
 };
 use dfs_core::name::NameBytes;
+use dfs_core::quorum::Topology;
 use dfs_core::repair::RecordedNeed;
 use dfs_core::wire::metadata::NodeMode;
 use std::collections::BTreeSet;
@@ -53,7 +54,9 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
     let nodes = tables.nodes.values().filter(|node| node.mode != NodeMode::Removed);
     let nodes: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
     facts += compare("storage nodes", &counters.storage_nodes, &(nodes.len() as u64))?;
-    facts += compare("failure domains", &counters.domains, &Domains::count(&nodes))?;
+    if counters.topology != Topology::OneDisk || nodes.len() > 1 {
+        facts += compare("failure domains", &counters.topology, &Topology::of(&nodes))?;
+    }
     let next_receipt = tables.receipts.last_key_value().map_or(0, |(number, _)| number + 1);
     facts += compare("next receipt", &tables.queue(RECEIPT_QUEUE).next, &next_receipt)?;
     Ok(facts)

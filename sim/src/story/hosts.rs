@@ -27,6 +27,9 @@ pub(super) fn all() -> Vec<Story> {
         story("backups-spread", 1, 6, backups_spread)
             .nodes_per_host(2)
             .shows("The backups of the metadata are on different hosts (109)."),
+        story("growth", 1, 3, growth).with_root().begins_without_storage().shows(
+            "A cluster grows from one disk to three hosts. No upload fails, and all files get their copies (160).",
+        ),
         story("unequal-disks", 1, 3, unequal_disks).shows("The usable space is that of the smaller disks (110)."),
     ]
 }
@@ -116,4 +119,10 @@ async fn unequal_disks(stage: &Stage<'_>) {
         (mib(600)..=mib(800)).contains(&status.usable.free_bytes) && status.usable.limited_by.len() == 2
     };
     stage.expect_status("two disks limit the space", is_limited).await;
+}
+
+async fn growth(stage: &Stage<'_>) {
+    stage.rotate_issuer().await;
+    stage.found_with_one_disk().await;
+    stage.grow_during_uploads().await;
 }

@@ -185,14 +185,16 @@ impl NamespaceArguments {
         let key = public_key(&request.certificate).filter(|key| key.id() == sender.key).ok_or(Refusal::Malformed)?;
         let (issuer, now) = (self.issuer().await?, self.now());
         let find = || self.raft.read(move |view| meta::renewable_holder(view, sender.key));
-        let holder = match (find().await, self.endpoint.credentials().verify(&[request.certificate], now)) {
-            (Err(Refusal::Join(JoinRefusal::UnknownKey)), Some(signed)) => {
+        let holder = match find().await {
+            Err(unknown @ Refusal::Join(JoinRefusal::UnknownKey)) => {
+                // Without its chain, a certificate is valid only if the root key has signed it.
+                let signed = self.endpoint.credentials().verify(&[request.certificate], now).ok_or(unknown)?;
                 let holder = KeyHolder { role: signed.peer.role, name: signed.peer.name, host: None };
                 let joined = Decision::Joined { holder: holder.clone(), key: sender.key, nodes: 0, invitation: None };
                 self.record(&Caller::Cluster, RecordHolder { key: sender.key, holder }, |_, ()| vec![joined]).await?;
                 find().await?
             }
-            (found, _) => found?,
+            found => found?,
         };
         issuer.certify(holder.role, &holder.name, key, now).map_err(|_| Refusal::Internal)
     }

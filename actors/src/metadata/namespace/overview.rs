@@ -147,8 +147,8 @@ impl NamespaceArguments {
         let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
         problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
         let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
-        let quorum = WriteQuorum::new(totals.possible_copies(settings.replication), totals.domains, &settings);
-        problems.extend(health::write_problems(&settings, quorum, totals.domains[2], &candidates));
+        let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
+        problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts(), &candidates));
         let issuers =
             self.raft.read_local(|view| meta::issuers(view).map(|all| (all, meta::signing_issuer(view).is_ok())));
         let ((issuers, can_sign), hosts) = (issuers.await?, self.raft.storage_nodes().staying_hosts());

@@ -27,7 +27,7 @@ impl NamespaceArguments {
         let status = self.node_status(&records, deadline).await?;
         let (.., usable) = overview::space(&known, records.iter().zip(&status), settings.replication);
 
-        let quorum = WriteQuorum::new(counters.possible_copies(copies), counters.domains, &settings);
+        let quorum = WriteQuorum::new(copies, counters.topology, &settings);
         let (files, are_nodes_full) = (counters.files, !blocking_disks(&records, &status, quorum).is_empty());
 
         let (total_bytes, free_bytes) = (usable.total_bytes, usable.free_bytes);

@@ -9,7 +9,6 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::GroupReport;
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
-use crate::settings::write_quorum;
 use crate::unit::ChunkSize;
 use crate::wire::metadata::AllocateGroup;
 use serde::{Deserialize, Serialize};
@@ -145,7 +144,7 @@ pub fn find_open(
 /// Checks the storage nodes that the leader has chosen for a group. Returns them with the current generations of their
 /// stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
 pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<Vec<PlacedNode>, MetadataError> {
-    let needed = write_quorum(tx.counters.possible_copies(replication));
+    let needed = tx.counters.topology.write_copies(replication);
     if nodes.len() < usize::from(needed) {
         return Err(Refusal::TooFewNodes { needed, available: u32::try_from(nodes.len()).unwrap_or(u32::MAX) }.into());
     }
@@ -175,7 +174,7 @@ pub fn allocation(
         group: index,
         epoch: current.epoch,
         chunk_size: record.chunk_size,
-        write_quorum: query::quorum(view, record.copies())?,
+        write_quorum: query::quorum(view, record.copies())?.for_placement(current.nodes.len()),
         nodes: current.nodes.iter().map(|placed| placed.node).collect(),
     })
 }

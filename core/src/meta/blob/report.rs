@@ -16,6 +16,7 @@ use crate::meta::record::{BlobRecord, BlobState, GroupRecord, OpenBlob, ShortChu
 use crate::meta::state::{BLOBS, GROUPS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{ChunkReport, GroupReport, LateReport};
+use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::write_quorum;
 use crate::unit::ChunkSize;
@@ -56,11 +57,11 @@ impl ReportedChunk {
         ReportedChunk { index: report.chunk.index, epoch, length, checksum, holders }
     }
 
-    /// A placement from the time when the cluster had one disk needs only that one. The commit checks the present quorum.
+    /// Returns true if the report has as many holders as its placement needs. The commit checks the present quorum.
     fn has_quorum(&self, group: &GroupRecord, replication: u8) -> bool {
         let placed = group.placements().iter().find(|placement| placement.epoch == self.epoch);
         let placed = placed.map_or(usize::MAX, |placement| placement.nodes.len());
-        self.holders.len() >= placed.min(write_quorum(replication).into())
+        self.holders.len() >= WriteQuorum::anywhere(write_quorum(replication)).for_placement(placed).copies.into()
     }
 
     /// Returns true if the chunk is already recorded in the epoch of this report.

@@ -10,6 +10,7 @@ use crate::meta::record::HostRecord;
 use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, RemoveHost, Revoked};
+use crate::quorum::Topology;
 use crate::refusal::Refusal;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -139,8 +140,9 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
         return Err(Refusal::Malformed.into());
     }
     let mut id = draw_number(tx, Role::Host)?;
-    if id == NodeId(1) && tx.counters.storage_nodes == 0 {
-        tx.counters.has_one_disk = command.nodes.iter().filter(|(role, _)| *role == Role::Storage).count() == 1;
+    let disks = command.nodes.iter().filter(|(role, _)| *role == Role::Storage).count();
+    if id == NodeId(1) && tx.counters.storage_nodes == 0 && disks == 1 {
+        tx.counters.topology = Topology::OneDisk;
     }
     let stem: String = name.chars().take(NAME_STEM_MAX).collect();
     if HOSTS.contains(&tx.state, name.clone())? {

@@ -113,10 +113,6 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     let mode = known.map(|known| known.mode);
     let is_new = mode.is_none();
     tx.counters.storage_nodes += u64::from(is_new);
-    if tx.counters.has_one_disk && tx.counters.storage_nodes > 1 {
-        tx.counters.has_one_disk = false;
-        tx.counters.losses += 1;
-    }
     let mode = mode.unwrap_or_default();
     let incarnation = Incarnation(incarnation);
     tx.put(
@@ -134,9 +130,9 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
 /// longer have a write quorum.
 fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let registered = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
-    let domains = Domains::count(&registered.map(|node| node.location.domains()).collect::<Vec<_>>());
-    let (before, after) = (std::mem::replace(&mut tx.counters.domains, domains), domains);
-    let strictest = |domains| WriteQuorum::new(REPLICATION_MAX, domains, &ClusterSettings::default());
+    let after = tx.counters.topology.with_nodes(&registered.map(|node| node.location.domains()).collect::<Vec<_>>());
+    let before = std::mem::replace(&mut tx.counters.topology, after);
+    let strictest = |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
     tx.counters.losses += u64::from(strictest(before) != strictest(after));
     Ok(())
 }

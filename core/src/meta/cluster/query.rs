@@ -14,8 +14,7 @@ use std::time::Duration;
 /// Returns the durable copies that a chunk with `replication` copies needs now for an acknowledgement.
 pub fn quorum(view: &dyn StateReader, replication: u8) -> Result<WriteQuorum, StateError> {
     let settings = cluster(view)?.map(|(_, settings)| settings).unwrap_or_default();
-    let counters = counters(view)?;
-    Ok(WriteQuorum::new(counters.possible_copies(replication), counters.domains, &settings))
+    Ok(WriteQuorum::new(replication, counters(view)?.topology, &settings))
 }
 
 /// Returns the record of a storage node, or `None` if the node has never registered.

@@ -25,7 +25,6 @@ use crate::meta::table::{MetadataError, StateReader};
 use crate::model::ChunkReport;
 use crate::quorum::{Redundancy, WriteQuorum};
 use crate::refusal::Refusal;
-use crate::settings::write_quorum;
 use crate::time::ClusterTime;
 use crate::token::CopyProof;
 use crate::unit::ChunkSize;
@@ -100,12 +99,12 @@ fn group(
     if chunk.index != CHUNK || chunk.length == 0 || chunk.length > length_max {
         return Err(Refusal::BadReport.into());
     }
-    let ids: Vec<NodeId> = nodes.iter().map(|placed| placed.node).collect();
-    let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
     let holders: BTreeSet<NodeId> = chunk.holders.iter().copied().collect();
-    if holders.len() < usize::from(write_quorum(tx.counters.possible_copies(replication))) {
+    if holders.len() < usize::from(tx.counters.topology.write_copies(replication)) {
         return Err(Refusal::CopiesLost.into());
     }
+    let ids: Vec<NodeId> = nodes.iter().map(|placed| placed.node).collect();
+    let mut group = GroupRecord::new(Epoch::FIRST, allocation::place(tx, &ids, replication)?);
     let placed = group.current().select(holders).ok_or(Refusal::BadReport)?;
     // A node may have registered with another data directory since the leader checked its proof.
     if !placed.iter().all(|holder| nodes.contains(holder)) {

@@ -2,6 +2,7 @@
 
 use crate::id::{BlobNumber, CommitNumber, InodeId, NodeName, SessionId};
 use crate::position::LogPosition;
+use crate::quorum::Topology;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -35,12 +36,10 @@ pub struct Counters {
     pub versioned_buckets: u64,
     /// Number of storage nodes, without removed ones.
     pub storage_nodes: u64,
-    /// True if the cluster was founded with one disk, and has never had a second one. A write then needs one copy.
-    pub has_one_disk: bool,
+    /// The failure domains of these nodes.
+    pub topology: Topology,
     /// Number of entries in the revocation list.
     pub revocations: u64,
-    /// Number of zones, racks and hosts that these nodes are in.
-    pub domains: [usize; 3],
     /// Total size of the kept request results in bytes, with their keys.
     pub request_bytes: u64,
     /// When the oldest request with a kept result was executed, in cluster time. Absent if none is kept.
@@ -85,12 +84,6 @@ pub struct ReservedIds {
 }
 
 impl Counters {
-    /// Returns the number of copies of which a write needs a majority, if its file should have `replication`.
-    #[must_use]
-    pub fn possible_copies(&self, replication: u8) -> u8 {
-        if self.has_one_disk { 1 } else { replication }
-    }
-
     /// Returns the ranges of reserved ids with which files can still be stored.
     pub fn reserved_now(&self) -> impl Iterator<Item = &ReservedIds> {
         self.reserved.iter().filter(|reserved| self.time <= reserved.until)
@@ -119,9 +112,8 @@ impl Default for Counters {
             open_uploads: 0,
             versioned_buckets: 0,
             storage_nodes: 0,
-            has_one_disk: false,
+            topology: Topology::of(&[]),
             revocations: 0,
-            domains: [0; 3],
             request_bytes: 0,
             oldest_request: None,
             forgotten_before: ClusterTime::default(),

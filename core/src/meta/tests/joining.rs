@@ -132,15 +132,17 @@ fn a_backup_has_no_key_of_an_issuer() {
     assert_eq!(entry.command, Command::SetIssuer(SetIssuer { key: PrivateKey::HIDDEN, ..issuer(1) }));
 }
 
+/// Returns a cluster whose first host has these disks. The first of them has registered.
+fn founded(disks: &[(Role, u8)]) -> Machine {
+    let mut machine = Machine::with_nodes(0);
+    invite(&mut machine, 1, InvitedRole::Storage, 1);
+    join(&mut machine, 1, 10, disks).unwrap();
+    machine.register(1, 1, 1).unwrap();
+    machine
+}
+
 #[test]
 fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
-    let founded = |disks: &[(Role, u8)]| {
-        let mut machine = Machine::with_nodes(0);
-        invite(&mut machine, 1, InvitedRole::Storage, 1);
-        join(&mut machine, 1, 10, disks).unwrap();
-        machine.register(1, 1, 1).unwrap();
-        machine
-    };
     let needed = |machine: &Machine| quorum(&machine.state, 3).unwrap();
     assert_eq!(needed(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])), WriteQuorum::anywhere(2));
     assert_eq!(needed(&Machine::with_nodes(1)), WriteQuorum::anywhere(2));
@@ -149,4 +151,21 @@ fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
     assert_eq!(needed(&machine), WriteQuorum::anywhere(1));
     machine.register(2, 2, 2).unwrap();
     assert_eq!(needed(&machine), WriteQuorum::anywhere(2));
+}
+
+#[test]
+fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two_copies() {
+    let mut machine = founded(&[(Role::Storage, 11)]);
+    let blob = machine.create(create_request(1, "large"), &[1]).unwrap().blob;
+    let reserved = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
+    let mut small = SmallBlob { chunk: chunk(0, 9, 0, &[1]), ..super::small_file::small(&machine, reserved) };
+    small.nodes.truncate(1);
+    machine.register(2, 2, 2).unwrap();
+
+    // After this refusal, the client sends the file again.
+    assert_eq!(machine.once(super::small_file::stored_as("small", small)), Err(Refusal::CopiesLost));
+    let repeated = machine.create(create_request(1, "large"), &[1]).unwrap().first_group.unwrap();
+    assert_eq!((repeated.nodes.len(), repeated.write_quorum), (1, WriteQuorum::anywhere(1)));
+    let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1])])];
+    assert_eq!(machine.commit(finished(blob, 1, CHUNK.into(), reports)), Err(Refusal::CopiesPending { chunks: 1 }));
 }

@@ -28,7 +28,7 @@ pub fn small(machine: &Machine, number: BlobNumber) -> SmallBlob {
 }
 
 /// Returns the commit of a small blob to a name.
-fn stored_as(text: &str, blob: SmallBlob) -> CheckedCommit {
+pub fn stored_as(text: &str, blob: SmallBlob) -> CheckedCommit {
     whole(text, Expect::Any, blob.chunk.length.into()).with_upload(Some(CheckedUpload::Small(Box::new(blob))))
 }
 

@@ -45,7 +45,7 @@ pub fn consistent() -> StateTables {
         file_bytes: 100,
         open_uploads: 1,
         storage_nodes: 4,
-        domains: [1; 3],
+        topology: dfs_core::quorum::Topology::Domains([1; 3]),
         oldest_request: Some(NOW),
         ..Counters::default()
     };

@@ -271,7 +271,10 @@ pub enum Refusal {
         silent: Duration,
     },
     /// The storage node has registered with another data directory before.
-    #[error("the node had another disk before; if this one replaces it, start the node once with --join")]
+    #[error(
+        "the node had another disk before; mount that one, or if it is lost, run \
+         `dfs-cli disks replace NODE --keep-data` (without the service: --join)"
+    )]
     OtherStore,
     /// The directory in which the path of a request starts was removed, or never existed.
     #[error("the directory no longer exists")]

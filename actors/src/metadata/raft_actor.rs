@@ -76,7 +76,7 @@ impl Actor for RaftActor {
         let outdated = async move {
             peers.outdated().await;
             "the cluster's metadata was recovered without this node; move its data directory aside and keep it, \
-             then start it with --join"
+             then run `dfs-cli disks replace NODE` (without the service: --join)"
                 .to_owned()
         };
         let tasks = [

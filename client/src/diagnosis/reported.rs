@@ -92,7 +92,10 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 count(*nodes, "metadata node has", "metadata nodes have"),
                 member_names(summary, |node| node.differs)
             ),
-            advise("move the data directory of such a node aside, keep it, and start the node with --join"),
+            advise(
+                "move the data directory of such a node aside, keep it, and run `dfs-cli disks replace NODE` on its \
+                 machine (without the service: --join)",
+            ),
         ),
         Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
         Reported::StorageNodesDegraded(_) => degraded_storage(summary),

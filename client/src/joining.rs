@@ -4,7 +4,7 @@ use crate::admin::Admin;
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
 use crate::invitation::Invitation;
-use dfs_core::id::{KeyId, NodeName, Role};
+use dfs_core::id::{History, KeyId, NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
@@ -122,6 +122,13 @@ impl Joining<'_> {
     /// Lists the issuers that are not revoked. The cluster signs with the last one.
     pub async fn issuers(&self) -> Result<Vec<IssuerInfo>, ClientError> {
         self.0.leader.ask(&ListIssuers {}, Subject::Cluster).await
+    }
+
+    /// Returns the history of the metadata, which a new issuer must name.
+    pub async fn history(&self) -> Result<History, ClientError> {
+        // Another node than the leader may not know the cluster yet.
+        self.issuers().await?;
+        Ok(self.0.leader.who_leads().await?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.history)
     }
 
     /// Makes the cluster sign with a new issuer. The certificates of the earlier ones stay valid.

@@ -260,7 +260,8 @@ pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
 pub async fn rotate_issuer(judge: CheckedUser<'_>, root: Rc<Authority>, pause: Option<Duration>) -> Verdict {
     let Some(pause) = pause else { return Ok(()) };
     sleep(pause).await;
-    let issuer = root.new_issuer(judge.user.world())?;
+    // Lives with a root have no recovery.
+    let issuer = root.new_issuer(judge.user.world(), Default::default())?;
     let rotated = judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
     judge.shared.trace.record("operator", format_args!("rotated the issuer: {rotated:?}"));
     judge.shared.tally.fault("rotate-issuer");

@@ -8,7 +8,7 @@
 use crate::lock::Mutex;
 use crate::tls;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{KeyId, NodeId, Role};
+use dfs_core::id::{History, KeyId, NodeId, Role};
 use dfs_core::limit::PRINCIPAL_NAME_BYTES_MAX;
 use dfs_core::model::Principal;
 use dfs_core::time::WallTime;
@@ -29,8 +29,8 @@ mod issued;
 mod signature;
 mod store;
 
-pub(crate) use issued::is_recovery_root;
-pub use issued::public_key;
+pub(crate) use issued::{HISTORY_PREFIX, is_recovery_root};
+pub use issued::{certified_host, public_key};
 pub use store::{IdentityStore, StoreError, replace_file};
 
 /// The maximum length of a client's name, in characters.
@@ -174,6 +174,8 @@ pub struct PeerCertificate {
     pub expires: WallTime,
     /// The keys of all intermediate certificates that the peer has sent.
     pub issuers: Vec<KeyId>,
+    /// The earliest history in which one of them was made. Absent unless the cluster signs its certificates.
+    pub history: Option<History>,
 }
 
 impl PeerCertificate {
@@ -182,7 +184,8 @@ impl PeerCertificate {
         let own = chain.first()?;
         let expires = chain.chunks(1).map(last_expiry).min()?;
         let issuers = chain[1..].iter().map(key_id).collect::<Option<_>>()?;
-        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires, issuers })
+        let history = chain[1..].iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
+        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires, issuers, history })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::identity::{PeerCertificate, PeerIdentity};
 use crate::lock::Mutex;
 use crate::peers::{CertificateFault, UnreachableReason};
 use crate::world::WallClock;
-use dfs_core::id::{KeyId, NodeId, Role};
+use dfs_core::id::{History, KeyId, NodeId, Role};
 use dfs_core::model::Revoked;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -48,6 +48,8 @@ struct ValidatedPeers {
 struct RevocationList {
     users: BTreeSet<String>,
     keys: BTreeSet<KeyId>,
+    /// Issuers from before any of these histories are revoked.
+    histories: BTreeSet<History>,
     removed: BTreeSet<NodeId>,
     /// The metadata nodes that are members now, although they may be in `removed`.
     members: BTreeSet<NodeId>,
@@ -62,7 +64,8 @@ struct WatchedConnection {
 impl RevocationList {
     fn check_certificate(&self, certificate: &PeerCertificate, direction: Direction) -> Result<(), CertificateFault> {
         self.check(&certificate.peer, certificate.key, direction)?;
-        let is_superseded = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
+        let is_superseded = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer))
+            || certificate.history.is_some_and(|made_in| Some(&made_in) < self.histories.last());
         if is_superseded { Err(CertificateFault::Superseded) } else { Ok(()) }
     }
 
@@ -96,6 +99,7 @@ impl PeerValidator {
                     Revoked::User(name) => list.users.insert(name.clone()),
                     Revoked::Key(key) => list.keys.insert(*key),
                     Revoked::Member(node) => list.removed.insert(*node),
+                    Revoked::IssuersBefore(history) => list.histories.insert(*history),
                 };
             }
         }
@@ -119,7 +123,10 @@ impl PeerValidator {
     }
 
     /// Checks a certificate and its issuer against the revocation list.
-    pub(crate) fn check_certificate(&self, certificate: &PeerCertificate) -> Result<(), CertificateFault> {
+    ///
+    /// # Errors
+    /// Those of [`PeerValidator::check`], or else [`CertificateFault::Superseded`].
+    pub fn check_certificate(&self, certificate: &PeerCertificate) -> Result<(), CertificateFault> {
         self.peers.lock().list.check_certificate(certificate, Direction::Incoming)
     }
 

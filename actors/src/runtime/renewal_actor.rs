@@ -1,7 +1,7 @@
 //! `RenewalActor`: keeps the certificate of a node valid, in a cluster that signs certificates.
 //!
 //! The actor receives no messages, and no other actor needs it. A storage node asks the metadata leader. A metadata node signs its own
-//! certificate, so it needs no leader: the members can meet again after all of them were off for a year. It asks the leader only if it
+//! certificate, so it needs no leader: the members can meet again after all of them were off for a year. It asks the others only if it
 //! has missed a change of the issuer.
 
 use dfs_core::meta::{self, MetadataError};
@@ -66,12 +66,12 @@ impl RenewalArguments {
     async fn sign_own(&self, raft: &RaftHandle) -> Result<(), ActorProcessingErr> {
         let (identity, now) = (self.endpoint.credentials(), self.endpoint.world().wall_clock.now());
         // With a certificate of the root it asks the leader, which then records its key.
-        let Some(own) = identity.issuer() else { return Ok(()) };
+        let Some((own, made_in)) = identity.issuer().zip(identity.issuer_history()) else { return Ok(()) };
         let read = raft.read_local(move |view| {
-            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own)?))
+            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own, made_in)?))
         });
         let (issuer, is_replaced) = read.await?;
-        // If peers refuse the newest issuer of this state, the node has missed a rotation, and only the leader can help.
+        // If peers refuse the newest issuer of this state, the node has missed a rotation, and only they can help.
         if is_replaced || own == issuer.id && identity.is_due(now) && !identity.is_superseded() {
             let (peer, key) = (identity.peer(), public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?);
             let chain = Issuer::new(issuer)?.certify(peer.role, &peer.name, key, now)?;

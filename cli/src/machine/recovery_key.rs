@@ -9,7 +9,7 @@ use crate::local::local_file;
 use crate::verb::node::run::unusable;
 use dfs_client::{Client, ClientError, ClientSettings};
 use dfs_core::id::Role;
-use dfs_core::wire::metadata::{CertificateChain, SetIssuer};
+use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
 use dfs_nodes::{Environment, Node};
 use dfs_transport::address::HostAddress;
@@ -53,19 +53,19 @@ impl RecoveryKey {
         if root == self.root() { Ok(()) } else { Err(foreign()) }
     }
 
-    pub fn new_issuer(&self, world: &World) -> Result<SetIssuer, Failure> {
-        self.0.new_issuer(world).map_err(failed)
+    /// Creates an issuer for the cluster of `admin`.
+    pub async fn new_issuer(&self, world: &World, admin: &Client) -> Result<SetIssuer, Failure> {
+        self.0.new_issuer(world, admin.joining().history().await?).map_err(failed)
     }
 
-    pub fn certify(&self, world: &World, role: Role, name: &str, key: OwnKey) -> Result<CertificateChain, Failure> {
-        self.0
-            .certify(role, name, key.public(), world.wall_clock.now())
-            .map_err(|error| Failure::new(Exit::Usage, error))
+    pub fn certify(&self, world: &World, holder: &KeyHolder, key: OwnKey) -> Result<CertificateChain, Failure> {
+        self.0.certify(holder, key.public(), world.wall_clock.now()).map_err(|error| Failure::new(Exit::Usage, error))
     }
 
     /// Creates a client with the rights of an administrator.
     pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
-        let identity = Identity::from_parts(&self.root(), self.certify(world, Role::Admin, name, key)?, key);
+        let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
+        let identity = Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key);
         Ok(Client::new(world, identity.map_err(ClientError::from)?, seeds, ClientSettings::default())?)
     }
 
@@ -85,7 +85,8 @@ impl RecoveryKey {
         for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
             let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
             directory.write_key(&stem, key)?;
-            directory.write_certificate(&stem, &self.certify(world, role, &number.to_string(), key)?)?;
+            let holder = KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
+            directory.write_certificate(&stem, &self.certify(world, &holder, key)?)?;
         }
         Ok(())
     }

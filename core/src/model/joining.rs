@@ -93,6 +93,8 @@ pub struct InvitationInfo {
     pub expires: WallTime,
     /// The administrator who has made it.
     pub by: String,
+    /// The key with which that administrator has made it.
+    pub by_key: KeyId,
     /// True if an administrator has revoked it.
     pub is_revoked: bool,
 }
@@ -120,6 +122,13 @@ impl KeyHolder {
     #[must_use]
     pub fn node(&self) -> Option<NodeName> {
         format!("{}-{}", self.role, self.name).parse().ok()
+    }
+}
+
+impl From<NodeName> for KeyHolder {
+    /// Returns a node that has no host yet.
+    fn from(node: NodeName) -> KeyHolder {
+        KeyHolder { role: node.role, name: node.id.to_string(), host: None }
     }
 }
 
@@ -211,4 +220,9 @@ pub enum JoinRefusal {
     /// The host cannot be removed before this node.
     #[error("{0} of this host is still in the cluster")]
     HostHasNode(NodeName),
+    /// A recovery has lost a host, and another one has joined with its name since.
+    #[error(
+        "another host has this name; change it in machine.toml, and run `dfs-cli certs renew --recovery-key FILE` again"
+    )]
+    NameInUse,
 }

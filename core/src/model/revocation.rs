@@ -1,6 +1,6 @@
 //! The entries of the revocation list.
 
-use crate::id::{KeyId, NodeId, NodeName};
+use crate::id::{History, KeyId, NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -13,6 +13,8 @@ pub enum Revoked {
     Key(KeyId),
     /// All certificates of this metadata node, while it is not a member of the cluster.
     Member(NodeId),
+    /// All certificates of issuers that were made before this history began. A recovery may have lost the ids of their keys.
+    IssuersBefore(History),
 }
 
 impl fmt::Display for Revoked {
@@ -21,6 +23,7 @@ impl fmt::Display for Revoked {
             Revoked::User(name) => write!(f, "user {name}"),
             Revoked::Key(key) => write!(f, "key {key}"),
             Revoked::Member(node) => write!(f, "node {}", NodeName::metadata(*node)),
+            Revoked::IssuersBefore(history) => write!(f, "signing keys from before recovery {}", history.number()),
         }
     }
 }

@@ -17,7 +17,8 @@ impl Stage<'_> {
     pub async fn rotate_issuer(&self) {
         let rotate = async {
             let (authority, user) = (self.cluster().cluster.authority.clone(), self.users[1].user);
-            let late = user.client().joining().rotate(&authority.new_issuer(user.world())?).await?;
+            let joining = user.client().joining();
+            let late = joining.rotate(&authority.new_issuer(user.world(), joining.history().await?)?).await?;
             require(late.is_empty(), || format!("{late:?} have not signed their certificates"))
         };
         self.step("rotate the issuer", rotate).await;
@@ -61,7 +62,7 @@ impl Stage<'_> {
             let identity = cluster.cluster.member(node)?.identity();
             require(identity.expires() < now, || format!("the certificate of {node} has not expired"))?;
             let key = public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?;
-            let chain = cluster.cluster.authority.certify(node.role, &node.id.to_string(), key, now)?;
+            let chain = cluster.cluster.authority.certify(&node.into(), key, now)?;
             identity.renew(&identity.with_certificate(chain)?, now)?;
             Ok(())
         };

@@ -2,7 +2,7 @@
 
 use super::{Stage, Story, kib, mib, seconds, story};
 use crate::fault::FaultKind::{PowerCut, Stop};
-use crate::stage::Nodes::{Follower, Metadata, Storage};
+use crate::stage::Nodes::{Follower, Leader, Metadata, Storage};
 use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<Story> {
@@ -16,6 +16,12 @@ pub(super) fn all() -> Vec<Story> {
         story("rotation", 3, 4, rotation)
             .with_root()
             .shows("The issuer is replaced during an upload, and nodes that were off meanwhile come back (163)."),
+        story("rotation-missed", 3, 3, rotation_missed)
+            .with_root()
+            .shows("A metadata node that was off during a rotation forms a majority with one that was not (163)."),
+        story("rotation-lost", 3, 3, rotation_lost)
+            .with_root()
+            .shows("A rotation also replaces an issuer that is newer than the restored backup (163)."),
     ]
 }
 
@@ -70,5 +76,28 @@ async fn rotation(stage: &Stage<'_>) {
     }
     stage.recover_all().await;
     stage.within(seconds(20)).until_whole().await;
+    stage.until_renewed().await;
+}
+
+async fn rotation_missed(stage: &Stage<'_>) {
+    begin(stage).await;
+    let off = stage.inject(PowerCut, Follower).await;
+    stage.wait(seconds(5)).await;
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.inject(PowerCut, Leader).await;
+    stage.recover(off).await;
+    stage.read_back("first").await;
+}
+
+async fn rotation_lost(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.until_whole().await;
+    let backup = stage.read_backup().await;
+    stage.rotate_issuer().await;
+    stage.until_renewed().await;
+    stage.read_back("first").await;
+    stage.recover_backup(Metadata(1), &backup).await;
+    stage.rotate_issuer().await;
     stage.until_renewed().await;
 }

@@ -3,13 +3,15 @@
 use super::Site;
 use crate::cluster::wait_until;
 use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, World};
-use dfs_core::id::{NodeId, Role};
+use dfs_core::id::{History, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{DAY_MS, WallTime};
 use dfs_core::wire::metadata::{JoinRefusal, NodeMode};
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, Issuer, describe};
+use dfs_transport::exchange::CallError;
 use dfs_transport::key::{OwnKey, certificates_pem};
+use dfs_transport::renewal::RenewalError;
 use std::fs;
 use std::time::Duration;
 
@@ -36,9 +38,9 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     let (site, world) = (Site::founded("a b"), World::production("test"));
     site.admin(&format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
     let (root, admin) = (root(&site), Client::connect(site.path("home/.config/dfs")).await.unwrap());
-    let stolen = root.new_issuer(&world).unwrap();
+    let stolen = root.new_issuer(&world, History::default()).unwrap();
     admin.joining().set_issuer(&stolen).await.unwrap();
-    let foreign = Authority::create_root(&world).unwrap().new_issuer(&world).unwrap();
+    let foreign = Authority::create_root(&world).unwrap().new_issuer(&world, History::default()).unwrap();
     assert!(matches!(
         admin.joining().set_issuer(&foreign).await,
         Err(ClientError::Refused(Refusal::Join(JoinRefusal::ForeignIssuer)))
@@ -65,6 +67,22 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     site.admin("ls home/alice --cluster alice.toml").succeeds();
     assert_ne!(fs::read_to_string(site.path("alice.toml")).unwrap(), old, "the new certificate is saved");
     admin.put("a", &b"bytes"[..]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_removed_metadata_node_cannot_renew_under_another_name() {
+    let (site, world) = (Site::of_three(), World::production("test"));
+    let (root, admin) = (root(&site), Client::connect(site.path("home/.config/dfs")).await.unwrap());
+    let stolen = root.new_issuer(&world, History::default()).unwrap();
+    admin.joining().set_issuer(&stolen).await.unwrap();
+    let key = OwnKey::from_pem(&fs::read_to_string(site.path("m3/metadata-3.key")).unwrap()).unwrap();
+    admin.admin().remove_metadata_node(NodeId(3)).await.unwrap();
+    site.admin("certs rotate").succeeds();
+
+    let chain = Issuer::new(stolen).unwrap().certify(Role::Client, "x", key.public(), world.wall_clock.now()).unwrap();
+    let thief = client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
+    let renewed = thief.joining().renew().await;
+    assert!(matches!(renewed, Err(RenewalError::Call(CallError::Refused(Refusal::NodeRemoved)))), "{renewed:?}");
 }
 
 #[tokio::test]
@@ -106,7 +124,8 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.until_whole(1, 2);
     site.put(1);
     site.stop(1);
-    let (issuer, now) = (Issuer::new(root(&site).new_issuer(&world).unwrap()).unwrap(), world.wall_clock.now());
+    let (issuer, now) =
+        (Issuer::new(root(&site).new_issuer(&world, History::default()).unwrap()).unwrap(), world.wall_clock.now());
     let certificate = |node: u64| site.path(&format!("m1/storage-{node}.pem"));
     for (node, days) in [(1, 130), (2, 400)] {
         let key = OwnKey::from_pem(&fs::read_to_string(certificate(node).with_extension("key")).unwrap()).unwrap();
@@ -137,6 +156,8 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.admin(&format!("certs admin bob --metadata {}:7001", site.address(1))).succeeds();
     site.until_whole(1, 2);
     site.check(1);
+    site.run(1, "disks add c1 --same-disk").succeeds();
+    site.until_whole(1, 3);
 }
 
 /// Tests promise 165.

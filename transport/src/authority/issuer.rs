@@ -1,17 +1,17 @@
 //! The root of a cluster that signs certificates, and its intermediate authority, the issuer. See ADR 0048.
 
 use super::{Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity};
-use crate::identity::{PeerIdentity, TrustDomain, authority_domain, is_recovery_root};
+use crate::identity::{HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root};
 use crate::key::OwnKey;
 use crate::world::World;
 use dfs_core::checksum::Digest;
 use dfs_core::encoding;
-use dfs_core::id::Role;
+use dfs_core::id::{History, Role};
 use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
-use dfs_core::model::{PublicKey, SetIssuer};
+use dfs_core::model::{KeyHolder, PublicKey, SetIssuer};
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
-use rcgen::{KeyPair, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm};
+use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm};
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 
@@ -44,14 +44,15 @@ impl Authority {
         Authority::from_pem(text, text).ok().filter(|_| is_root).ok_or(AuthorityError::NotARoot)
     }
 
-    /// Creates an issuer with a new key.
+    /// Creates an issuer with a new key, for a cluster whose metadata has this `history`.
     ///
     /// # Errors
     /// The certificate cannot be created.
-    pub fn new_issuer(&self, world: &World) -> Result<SetIssuer, AuthorityError> {
+    pub fn new_issuer(&self, world: &World, history: History) -> Result<SetIssuer, AuthorityError> {
         let key = OwnKey::generate(world);
         let id = key.public().id();
         let mut params = authority_params(self.domain, &format!("dfs issuer {id}"), 0)?;
+        params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{HISTORY_PREFIX}{}", history.0));
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, world.wall_clock.now(), ROOT_VALIDITY, BACKDATING)?;
         let certificate = params.signed_by(&key.pair(), &self.issuer).map_err(AuthorityError::Creating)?;
@@ -64,13 +65,15 @@ impl Authority {
     /// The name is invalid.
     pub fn certify(
         &self,
-        role: Role,
-        name: &str,
+        holder: &KeyHolder,
         key: PublicKey,
         now: WallTime,
     ) -> Result<CertificateChain, AuthorityError> {
-        let peer = PeerIdentity::new(self.domain, role, name)?;
-        Ok(vec![sign(&self.issuer, &peer, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?])
+        let mut params = peer_params(&PeerIdentity::new(self.domain, holder.role, &holder.name)?)?;
+        if let Some(host) = &holder.host {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, host.as_str());
+        }
+        Ok(vec![sign(&self.issuer, params, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?])
     }
 }
 
@@ -123,18 +126,17 @@ impl Issuer {
         validity: Duration,
     ) -> Result<CertificateChain, AuthorityError> {
         let peer = PeerIdentity::new(self.domain, role, name)?;
-        Ok(vec![sign(&self.signer, &peer, key, now, validity)?, self.certificate.clone()])
+        Ok(vec![sign(&self.signer, peer_params(&peer)?, key, now, validity)?, self.certificate.clone()])
     }
 }
 
 fn sign(
     signer: &rcgen::Issuer<'static, KeyPair>,
-    peer: &PeerIdentity,
+    mut params: CertificateParams,
     key: PublicKey,
     now: WallTime,
     validity: Duration,
 ) -> Result<Vec<u8>, AuthorityError> {
-    let mut params = peer_params(peer)?;
     set_validity(&mut params, now, validity, BACKDATING)?;
     // The default depends only on the key, which a renewal keeps.
     params.serial_number = Some(SerialNumber::from_slice(&Digest::of(&encoding::encode(&(key, now))).0[..16]));

@@ -172,7 +172,9 @@ async fn greet(shared: &Shared, opened: &PeerConnection) -> Result<(PeerCertific
         (theirs.role, theirs.node, theirs.incarnation) = (Role::Joiner, None, None);
     }
     if is_superseded {
-        certificate.issuers.retain(|_| !theirs.only_renews);
+        if theirs.only_renews {
+            (certificate.issuers, certificate.history) = (Vec::new(), None);
+        }
         watch(certificate.clone()).map_err(UnreachableReason::PeerCertificate)?;
     }
     let ours = shared.hello(theirs.class);

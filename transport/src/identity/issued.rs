@@ -3,12 +3,15 @@
 use super::{Identity, IdentityError, PeerCertificate, authority_domain};
 use crate::key::{OwnKey, certificates_pem};
 use crate::tls;
-use dfs_core::id::KeyId;
+use dfs_core::id::{History, KeyId};
 use dfs_core::limit::{CERTIFICATE_VALIDITY_MS, RENEWAL_AGE_MS};
 use dfs_core::model::PublicKey;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
 use rustls::pki_types::CertificateDer;
+
+/// The organizational unit of an issuer is this text, and the history in which the issuer was made.
+pub(crate) const HISTORY_PREFIX: &str = "dfs history ";
 
 impl Identity {
     /// Creates an identity from the certificate of the root in DER, and a key with its certificate.
@@ -67,6 +70,12 @@ impl Identity {
         self.0.certified.lock().1.issuers.first().copied()
     }
 
+    /// Returns the history in which that authority was made.
+    #[must_use]
+    pub fn issuer_history(&self) -> Option<History> {
+        self.0.certified.lock().1.history
+    }
+
     /// Returns the certificate of the authority in DER.
     #[must_use]
     pub fn root(&self) -> &[u8] {
@@ -100,6 +109,21 @@ pub fn public_key(certificate: &[u8]) -> Option<PublicKey> {
     PublicKey::from_der(
         &webpki::EndEntityCert::try_from(&CertificateDer::from(certificate)).ok()?.subject_public_key_info(),
     )
+}
+
+/// Returns the name of the host for which the root key has signed a certificate in DER, if it names one.
+#[must_use]
+pub fn certified_host(certificate: &[u8]) -> Option<String> {
+    organizational_unit(certificate)
+}
+
+pub(super) fn issuer_history(certificate: &[u8]) -> Option<History> {
+    organizational_unit(certificate)?.strip_prefix(HISTORY_PREFIX)?.parse().ok().map(History)
+}
+
+fn organizational_unit(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    parsed.subject().iter_organizational_unit().next()?.as_str().ok().map(str::to_owned)
 }
 
 /// Returns true for the certificate of an authority of this program that may sign an issuer.

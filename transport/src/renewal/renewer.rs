@@ -93,7 +93,7 @@ impl Renewer {
         let members = self.endpoint.members().into_iter().map(|member| member.address.into());
         let leader =
             MetadataLeader::new(own.clone(), members.chain(self.seeds.clone()).collect(), Patience::only(CALL_WITHIN));
-        let request = RenewCertificate { certificate: self.endpoint.credentials().chain().swap_remove(0) };
+        let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
         let renewed = leader.call(&request, |_| CALL_WITHIN).await;
         drop(leader);
         let installed = async { Ok(self.install(renewed?).await?) }.await;

@@ -12,11 +12,12 @@ use dfs_core::wire::metadata::{
     KeyHolder, ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost,
     RemoveMetadataNode, RenewCertificate, RevokeInvitation, Revoked, SetIssuer, SetNodeMode,
 };
+use dfs_engine::raft::StateView;
 use dfs_transport::authority::Issuer;
 use dfs_transport::endpoint::InboundRequest;
-use dfs_transport::identity::public_key;
+use dfs_transport::identity::{PeerIdentity, certified_host, public_key};
 use dfs_transport::key::{OwnKey, is_proven};
-use dfs_transport::peers::{ConnectionClass, Destination};
+use dfs_transport::peers::{CertificateFault, ConnectionClass, Destination};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -36,7 +37,7 @@ impl NamespaceArguments {
     pub(super) async fn serve_machines(&self, inbound: InboundRequest, client: &Caller) {
         let (raft, sender) = (&self.raft, Sender { role: inbound.peer.role, key: inbound.key });
         match inbound.method {
-            Invite::METHOD => respond(inbound, |request, _| self.invite(request, client)).await,
+            Invite::METHOD => respond(inbound, |request, _| self.invite(request, sender, client)).await,
             ListInvitations::METHOD => respond(inbound, |ListInvitations {}, _| self.invitations()).await,
             RevokeInvitation::METHOD => respond(inbound, |request, _| self.revoke_invitation(request, client)).await,
             Join::METHOD => respond(inbound, |request, _| self.join(request, sender)).await,
@@ -96,7 +97,7 @@ impl NamespaceArguments {
         Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?).map_err(|_| Refusal::Internal)
     }
 
-    async fn invite(&self, request: Invite, client: &Caller) -> Result<CertificateChain, Refusal> {
+    async fn invite(&self, request: Invite, sender: Sender, client: &Caller) -> Result<CertificateChain, Refusal> {
         let (Invite { key, role, uses, validity }, now) = (request, self.now());
         if uses == 0 || whole_milliseconds(validity) > INVITATION_VALIDITY_MAX_MS {
             return Err(Refusal::Malformed);
@@ -105,8 +106,16 @@ impl NamespaceArguments {
         let chain = signed.map_err(|_| Refusal::Malformed)?;
         let (invitation, expires) = (key.id(), WallTime(now.0 + whole_milliseconds(validity)));
         let by = client.to_string();
-        let info =
-            InvitationInfo { key: invitation, role: role.clone(), uses, used: 0, expires, by, is_revoked: false };
+        let info = InvitationInfo {
+            key: invitation,
+            role: role.clone(),
+            uses,
+            used: 0,
+            expires,
+            by,
+            by_key: sender.key,
+            is_revoked: false,
+        };
         let decisions =
             move |by, is_new: &bool| Vec::from_iter(is_new.then_some(Decision::Invited { by, invitation, role, uses }));
         self.record(client, AddInvitation { info, now }, decisions).await.map(|_| chain)
@@ -182,21 +191,38 @@ impl NamespaceArguments {
     }
 
     async fn renew_certificate(&self, request: RenewCertificate, sender: Sender) -> Result<CertificateChain, Refusal> {
-        let key = public_key(&request.certificate).filter(|key| key.id() == sender.key).ok_or(Refusal::Malformed)?;
-        let (issuer, now) = (self.issuer().await?, self.now());
-        let find = || self.raft.read(move |view| meta::renewable_holder(view, sender.key));
-        let holder = match find().await {
-            Err(unknown @ Refusal::Join(JoinRefusal::UnknownKey)) => {
-                // Without its chain, a certificate is valid only if the root key has signed it.
-                let signed = self.endpoint.credentials().verify(&[request.certificate], now).ok_or(unknown)?;
-                let holder = KeyHolder { role: signed.peer.role, name: signed.peer.name, host: None };
-                let joined = Decision::Joined { holder: holder.clone(), key: sender.key, nodes: 0, invitation: None };
-                self.record(&Caller::Cluster, RecordHolder { key: sender.key, holder }, |_, ()| vec![joined]).await?;
-                find().await?
-            }
-            found => found?,
+        let (RenewCertificate { chain }, now) = (request, self.now());
+        let shown = self.endpoint.credentials().verify(&chain, now).filter(|shown| shown.key == sender.key);
+        let shown = shown.ok_or(Refusal::Malformed)?;
+        let key = public_key(&chain[0]).ok_or(Refusal::Malformed)?;
+        let find = move |view: &StateView| {
+            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::renewable_holder(view, sender.key)?))
         };
-        issuer.certify(holder.role, &holder.name, key, now).map_err(|_| Refusal::Internal)
+        let is_superseded = self.endpoint.validator().check_certificate(&shown) == Err(CertificateFault::Superseded);
+        let (issuer, holder) = match self.raft.read_local(find).await {
+            // There may be no leader without the vote of a member that has missed a rotation. A member that was removed before the
+            // rotation gains nothing: this state has both changes.
+            Ok((issuer, holder)) if is_superseded && holder.role == Role::Metadata => (issuer, holder),
+            _ => match self.raft.read(find).await {
+                Err(Refusal::Join(JoinRefusal::UnknownKey)) if shown.issuers.is_empty() => {
+                    let PeerIdentity { role, name, .. } = shown.peer.clone();
+                    self.record_holder(sender.key, KeyHolder { role, name, host: certified_host(&chain[0]) }).await?;
+                    self.raft.read(find).await?
+                }
+                found => found?,
+            },
+        };
+        // A removed metadata node can forge a certificate with another name for its key.
+        let peer = PeerIdentity { role: holder.role, name: holder.name, ..shown.peer };
+        self.revocations.check(&peer, sender.key).await?;
+        let chain = Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
+        chain.map_err(|_| Refusal::Internal)
+    }
+
+    /// Records a key that the root key has certified.
+    async fn record_holder(&self, key: KeyId, holder: KeyHolder) -> Result<(), Refusal> {
+        let joined = Decision::Joined { holder: holder.clone(), key, nodes: 0, invitation: None };
+        self.record(&Caller::Cluster, RecordHolder { key, holder }, |_, ()| vec![joined]).await
     }
 
     async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
@@ -206,7 +232,8 @@ impl NamespaceArguments {
             issuer.certify(Role::Metadata, "1", OwnKey::generate(self.endpoint.world()).public(), now)
         });
         let trial = trial.ok().and_then(|chain| self.endpoint.credentials().verify(&chain, now));
-        if trial.is_none_or(|trial| trial.issuers != [key]) {
+        let history = self.raft.look_up(|view| meta::cluster(view)).await?.map(|(cluster, _)| cluster.history);
+        if trial.is_none_or(|trial| trial.issuers != [key] || trial.history != history) {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
         self.record(client, request, move |by, ()| vec![Decision::IssuerSet { by, key }]).await

@@ -149,7 +149,7 @@ impl InitArgs {
         directory.remove_identity(HOST)?;
         directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
         directory.write_key(FIRST, node_key)?;
-        directory.write_certificate(FIRST, &root.certify(world, FIRST.role, &FIRST.id.to_string(), node_key)?)?;
+        directory.write_certificate(FIRST, &root.certify(world, &FIRST.into(), node_key)?)?;
         directory.write_certificate("ca", &[root.root()])?;
         enrolment.file.metadata = vec![address.into()];
         let settings =
@@ -160,7 +160,7 @@ impl InitArgs {
                 InitialiseCluster { members: [(FIRST.id, address)].into(), settings: ClusterSettings::default() };
             node.initialise(cluster).await.map_err(|error| Failure::new(Exit::Failure, error))?;
             let admin = root.admin(world, &self.admin, key, vec![address.into()])?;
-            admin.joining().set_issuer(&root.new_issuer(world)?).await.map_err(|error| {
+            admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
                 Failure::from(error).hint(format_args!(
                     "check that this machine can reach itself at {address}, or give another --address"
                 ))

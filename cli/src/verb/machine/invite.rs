@@ -130,7 +130,7 @@ pub struct InvitationReport {
 
 impl From<&InvitationInfo> for InvitationReport {
     fn from(info: &InvitationInfo) -> InvitationReport {
-        let InvitationInfo { key, role, uses, used, expires, by, is_revoked } = info.clone();
+        let InvitationInfo { key, role, uses, used, expires, by, is_revoked, .. } = info.clone();
         let state = match (is_revoked, used < uses) {
             (true, _) => "revoked",
             (false, true) => "open",

@@ -46,6 +46,15 @@ pub struct Enrolment {
     pub is_new: bool,
 }
 
+/// Records the holder of a key that the root key has certified, unless the key has one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordHolder {
+    /// The key.
+    pub key: KeyId,
+    /// What its certificate says.
+    pub holder: KeyHolder,
+}
+
 pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, MetadataError> {
     let Enrol { sender, holder, nodes, now, .. } = command;
     let invitation = (sender != holder).then(|| invitation::valid_invitation(&tx.state, *sender, *now)).transpose()?;
@@ -151,10 +160,41 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
         }
         name = format!("{stem}-{id}");
     }
-    tx.put(HOSTS, name.clone(), &HostRecord { key: command.holder, nodes: Default::default() });
+    tx.put(HOSTS, name.clone(), &HostRecord { key: Some(command.holder), nodes: Default::default() });
     let holder = KeyHolder { role: Role::Host, name: id.to_string(), host: Some(name) };
     tx.put(HOLDERS, command.holder, &holder);
     Ok(holder)
+}
+
+/// Records a key, and makes it one of the host that its certificate names. So a machine returns after a recovery has lost its
+/// record, or after it has lost its keys. A key that is replaced can no longer be renewed.
+pub fn record_holder(
+    tx: &mut Transaction<'_>,
+    RecordHolder { key, holder }: &RecordHolder,
+) -> Result<(), MetadataError> {
+    if HOLDERS.contains(&tx.state, *key)? {
+        return Ok(());
+    }
+    if let Some(name) = &holder.host {
+        let mut host = tx.get(HOSTS, name.clone())?.unwrap_or_default();
+        let replaced = match holder.role {
+            Role::Host => host.key.replace(*key),
+            _ => host.nodes.insert(holder.node().ok_or(Refusal::Malformed)?, *key),
+        };
+        if let Some(replaced) = replaced {
+            if HOLDERS.referred(&tx.state, replaced)? != *holder {
+                return Err(JoinRefusal::NameInUse.into());
+            }
+            tx.delete(HOLDERS, replaced);
+        } else if host.nodes.len() > HOST_NODES_MAX {
+            return Err(JoinRefusal::TooManyNodes.into());
+        }
+        let id = NodeId(holder.name.parse().map_err(|_| Refusal::Malformed)?);
+        keep_number(tx, NodeName { role: holder.role, id })?;
+        tx.put(HOSTS, name.clone(), &host);
+    }
+    tx.put(HOLDERS, *key, holder);
+    Ok(())
 }
 
 /// Makes sure that no other node draws the number of this one.
@@ -213,7 +253,7 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
             return Err(JoinRefusal::HostHasNode(*node).into());
         }
     }
-    for key in host.nodes.into_values().chain([host.key]) {
+    for key in host.nodes.into_values().chain(host.key) {
         revocation::revoke(tx, &Revoked::Key(key))?;
         tx.delete(HOLDERS, key);
     }

@@ -55,8 +55,11 @@ pub fn invitations(view: &dyn StateReader) -> Result<Vec<InvitationInfo>, StateE
 /// The [`JoinRefusal`] that says why it is not.
 pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Result<InvitationInfo, MetadataError> {
     let info = INVITATIONS.get(view, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
-    // A removed admin must not come back with an invitation that was made in advance.
-    if info.is_revoked || is_revoked(view, &Revoked::User(info.by.clone()))? {
+    // A removed admin, or the thief of a key, must not come back with an invitation that was made in advance.
+    if info.is_revoked
+        || is_revoked(view, &Revoked::User(info.by.clone()))?
+        || is_revoked(view, &Revoked::Key(info.by_key))?
+    {
         return Err(JoinRefusal::Revoked.into());
     } else if info.expires <= now {
         return Err(JoinRefusal::Expired.into());

@@ -4,23 +4,13 @@
 //! depends on the record of its key, and on nothing that the old certificate says.
 
 use super::revocation::is_revoked;
-use crate::id::{KeyId, NodeId, Role};
+use crate::id::{History, KeyId, NodeId, Role};
 use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
 use crate::meta::state::{HOLDERS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, Revoked, SetIssuer};
 use crate::refusal::Refusal;
-use serde::{Deserialize, Serialize};
-
-/// Records the holder of a key that the root key has certified, unless the key has one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordHolder {
-    /// The key.
-    pub key: KeyId,
-    /// What its certificate says.
-    pub holder: KeyHolder,
-}
 
 /// Replaces the issuer. The leader has checked its certificate.
 pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), MetadataError> {
@@ -32,7 +22,8 @@ pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), Metadata
         return Err(Refusal::TooLarge.into());
     }
     issuers.push(IssuerInfo { id, known_to: None });
-    tx.put(ISSUER, (), &IssuerRecord { certificate, issuers });
+    let history = tx.cluster()?.cluster.history;
+    tx.put(ISSUER, (), &IssuerRecord { certificate, history, issuers });
     tx.put(SECRETS, (), &SecretRecord { issuer: Some(key), ..SecretRecord::read(&tx.state)? });
     Ok(())
 }
@@ -65,25 +56,20 @@ pub fn issuers(view: &dyn StateReader) -> Result<Vec<IssuerInfo>, StateError> {
 /// # Errors
 /// [`JoinRefusal::NoIssuer`], [`JoinRefusal::IssuerLost`].
 pub fn signing_issuer(view: &dyn StateReader) -> Result<SetIssuer, MetadataError> {
-    let IssuerRecord { certificate, issuers } = ISSUER.get(view, ())?.ok_or(JoinRefusal::NoIssuer)?;
+    let IssuerRecord { certificate, issuers, .. } = ISSUER.get(view, ())?.ok_or(JoinRefusal::NoIssuer)?;
     let id = issuers.last().ok_or_else(|| ISSUER.damaged(()))?.id;
     Ok(SetIssuer { certificate, id, key: SecretRecord::read(view)?.issuer.ok_or(JoinRefusal::IssuerLost)? })
 }
 
 /// Returns true if a metadata node with a certificate of the issuer `own` should sign a new one, because the cluster has replaced that
-/// issuer. An unknown issuer may be newer than this state.
+/// issuer. An unknown issuer may be newer than this state, unless it was `made_in` an earlier history.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn is_replaced(view: &dyn StateReader, own: KeyId) -> Result<bool, StateError> {
-    Ok(ISSUER.get(view, ())?.is_some_and(|record| record.issuers.iter().rev().skip(1).any(|earlier| earlier.id == own)))
-}
-
-pub fn record_holder(tx: &mut Transaction<'_>, command: &RecordHolder) -> Result<(), MetadataError> {
-    if !HOLDERS.contains(&tx.state, command.key)? {
-        tx.put(HOLDERS, command.key, &command.holder);
-    }
-    Ok(())
+pub fn is_replaced(view: &dyn StateReader, own: KeyId, made_in: History) -> Result<bool, StateError> {
+    Ok(ISSUER.get(view, ())?.is_some_and(|record| {
+        made_in < record.history || record.issuers.iter().rev().skip(1).any(|earlier| earlier.id == own)
+    }))
 }
 
 /// Returns for whom a key may be certified again.

@@ -1,6 +1,8 @@
 //! The parts of keys. Encoded keys have the same order as their values.
 
-use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
+use crate::id::{
+    BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce,
+};
 use crate::model::{MultipartId, Revoked};
 use crate::name::NameBytes;
 use crate::position::LeadershipId;
@@ -71,6 +73,7 @@ impl Key for Revoked {
             Revoked::User(name) => (0_u64, NameBytes::from(name.as_bytes())).write(key),
             Revoked::Key(id) => (1_u64, u128::from_be_bytes(id.0)).write(key),
             Revoked::Member(node) => (2_u64, *node).write(key),
+            Revoked::IssuersBefore(history) => (3_u64, history.0).write(key),
         }
     }
 
@@ -79,6 +82,7 @@ impl Key for Revoked {
             0 => String::from_utf8(NameBytes::read(key)?.to_vec()).ok().map(Revoked::User),
             1 => Some(Revoked::Key(KeyId(u128::read(key)?.to_be_bytes()))),
             2 => NodeId::read(key).map(Revoked::Member),
+            3 => Some(Revoked::IssuersBefore(History(u64::read(key)?))),
             _ => None,
         }
     }

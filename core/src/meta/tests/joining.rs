@@ -17,7 +17,7 @@ fn key(number: u8) -> KeyId {
 
 pub fn invite(machine: &mut Machine, id: u8, role: InvitedRole, uses: u32) {
     let (expires, by) = (WallTime(NOW.0 + 1), "root".to_owned());
-    let info = InvitationInfo { key: key(id), role, uses, used: 0, expires, by, is_revoked: false };
+    let info = InvitationInfo { key: key(id), role, uses, used: 0, expires, by, by_key: key(98), is_revoked: false };
     assert_eq!(machine.apply(AddInvitation { info, now: NOW }), Ok(true));
 }
 
@@ -61,13 +61,17 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
 #[test]
 fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
     type Ending = fn(&mut Machine, &mut Enrol);
-    let endings: [(Ending, JoinRefusal); 4] = [
+    let endings: [(Ending, JoinRefusal); 5] = [
         (|_, command| command.now.0 += 1, JoinRefusal::Expired),
         (|machine, _| assert_eq!(machine.apply(RevokeInvitation { key: key(1) }), Ok(true)), JoinRefusal::Revoked),
         (
             |machine, _| {
                 assert_eq!(machine.apply(RecordRevocations { entries: vec![Revoked::User("root".into())] }), Ok(1))
             },
+            JoinRefusal::Revoked,
+        ),
+        (
+            |machine, _| assert_eq!(machine.once(CheckedRevokeKey { key: key(98), sender: key(99) }), Ok(true)),
             JoinRefusal::Revoked,
         ),
         (|machine, _| _ = super::recovery::recover(machine, 0), JoinRefusal::UnknownInvitation),
@@ -117,10 +121,34 @@ fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     assert_eq!(revoke(&mut machine, 1), Err(JoinRefusal::IssuerInUse.into()));
     machine.once(issuer(2)).unwrap();
     assert_eq!(exposed(&machine), [true, false]);
-    assert_eq!([1, 2, 3].map(|id| is_replaced(&machine.state, key(id)).unwrap()), [true, false, false]);
+    assert_eq!(
+        [1, 2, 3].map(|id| is_replaced(&machine.state, key(id), Default::default()).unwrap()),
+        [true, false, false]
+    );
     revoke(&mut machine, 1).unwrap();
     assert_eq!((exposed(&machine), query(signing_issuer(&machine.state))), (vec![false], Ok(issuer(2))));
     assert_eq!(machine.once(issuer(1)), Err(JoinRefusal::ForeignIssuer.into()));
+}
+
+#[test]
+fn keys_that_the_root_has_certified_become_those_of_their_host() {
+    let mut machine = Machine::with_nodes(0);
+    let record = |machine: &mut Machine, id, role, name: &str| {
+        let holder = KeyHolder { role, name: name.into(), host: Some("oak".into()) };
+        machine.apply(RecordHolder { key: key(id), holder })
+    };
+    record(&mut machine, 11, Role::Storage, "7").unwrap();
+    record(&mut machine, 10, Role::Host, "3").unwrap();
+    assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 12)]).unwrap(), "host oak, storage-8");
+    assert_eq!(record(&mut machine, 20, Role::Host, "4"), Err(JoinRefusal::NameInUse.into()));
+
+    // The machine loses its keys.
+    record(&mut machine, 30, Role::Host, "3").unwrap();
+    record(&mut machine, 31, Role::Storage, "7").unwrap();
+    assert_eq!(query(renewable_holder(&machine.state, key(11))), Err(JoinRefusal::UnknownKey.into()));
+    assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UnknownHost.into()));
+    machine.once(RemoveHost { name: "oak".into() }).unwrap();
+    assert!([12, 30, 31].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
 }
 
 #[test]

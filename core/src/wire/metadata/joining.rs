@@ -88,8 +88,8 @@ pub struct ProbedPorts {
 /// Asks for a new certificate for the key of the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewCertificate {
-    /// The present certificate, in DER. Only its key counts, unless the root key has signed it.
-    pub certificate: Vec<u8>,
+    /// The present certificate. Only its key counts, unless the root key has signed it.
+    pub chain: CertificateChain,
 }
 
 /// Lists the issuers that are not revoked. The cluster signs with the last one.

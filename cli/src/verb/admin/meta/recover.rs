@@ -141,7 +141,7 @@ impl RecoverArgs {
 async fn set_issuer(world: &World, root: &RecoveryKey, settings: NodeSettings) -> Result<(), Failure> {
     with_node(settings, async |node| {
         let admin = root.admin(world, "recovery", OwnKey::generate(world), vec![node.address().into()])?;
-        Ok(admin.joining().set_issuer(&root.new_issuer(world)?).await?)
+        Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
     })
     .await
 }

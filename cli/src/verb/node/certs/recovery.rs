@@ -125,7 +125,7 @@ impl RotateArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let (root, client) = (RecoveryKey::read(&self.recovery_key)?, self.cluster.client(world)?);
         root.check_root(client.joining().credentials().root())?;
-        let issuer = root.new_issuer(world)?;
+        let issuer = root.new_issuer(world, &client).await?;
         let late = client.joining().rotate(&issuer).await;
         client.close().await;
         let late = late?;

@@ -1,4 +1,4 @@
-//! The mutants fit the code that they change. `scripts/mutants` runs them, which takes an hour.
+//! The mutants fit the code that they change. `scripts/mutants` runs them.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -10,11 +10,13 @@ use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_transport::peers::Destination;
 use dfs_transport::world::World;
+use futures_util::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const NODES: u16 = 1000;
+const NODES: u16 = 5000;
+const NODES_PER_HOST: u16 = 12;
 const SECONDS: u32 = 40;
 
 /// Registers like an idle storage node. Returns its heartbeat and the interval of heartbeats.
@@ -29,7 +31,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartb
         position: None,
         address,
         load,
-        location: Location::default(),
+        location: Location { host: format!("host-{}", number / NODES_PER_HOST), ..Location::default() },
     };
     let registered = peer.call(leader, &request).await.unwrap();
     let (incarnation, (reports, slow, unreached)) = (registered.incarnation, Default::default());
@@ -49,8 +51,7 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> (Heartb
     (heartbeat, Duration::from_millis(registered.settings.heartbeat_interval_ms))
 }
 
-async fn send_heartbeats(peer: TestPeer, leader: Destination, number: u16) {
-    let (heartbeat, interval) = register(&peer, &leader, number).await;
+async fn send_heartbeats(peer: TestPeer, leader: Destination, (heartbeat, interval): (Heartbeat, Duration)) {
     loop {
         sleep(interval).await;
         peer.call(&leader, &heartbeat).await.unwrap();
@@ -77,16 +78,19 @@ async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
 
 #[tokio::test]
 #[ignore = "a measurement; DFS_CLI names a release build for the nodes"]
-async fn a_thousand_nodes_stay_alive() {
+async fn five_thousand_nodes_stay_alive() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let (cluster, world) = (Cluster::start(3, 1), World::production("nodes"));
-    let peers: Vec<_> =
-        (2..=NODES).map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number)).collect();
     let leader = destination(&cluster, &cluster.leader());
-    for (peer, number) in peers {
-        world.scope.spawn(send_heartbeats(peer, leader, number));
-        sleep(Duration::from_millis(20)).await;
+    let mut peers: Vec<_> =
+        (2..=NODES).map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number)).collect();
+    while !peers.is_empty() {
+        let host = peers.split_off(peers.len().saturating_sub(NODES_PER_HOST.into()));
+        let registered = join_all(host.iter().map(|(peer, number)| register(peer, &leader, *number))).await;
+        for ((peer, _), registration) in host.into_iter().zip(registered) {
+            world.scope.spawn(send_heartbeats(peer, leader, registration));
+        }
     }
     let sample = |name| value(&metrics(&leader.address.to_string()), name);
     let load = async || {
@@ -95,6 +99,7 @@ async fn a_thousand_nodes_stay_alive() {
         100.0 * (sample("process_cpu_seconds_total") - before) / f64::from(SECONDS)
     };
     println!("the leader used {:.1} % of a core", load().await);
+    assert_eq!(sample("dfs_storage_nodes{state=\"alive\"}"), f64::from(NODES));
 
     cluster.put("file", b"");
     let mut dashboard = Dashboard::start(&cluster);

@@ -78,7 +78,7 @@ fn hint(error: &ClientError) -> Option<String> {
             }
             JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
             JoinRefusal::UnknownHost => {
-                "`dfs-cli certs list` shows the hosts; after a recovery, an administrator retires its nodes by name"
+                "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew --recovery-key FILE` on the machine"
             }
             JoinRefusal::HostHasNode(_) => "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`",
             _ => return None,

@@ -86,6 +86,8 @@ pub enum Problem {
     IssuerExposed(NodeId),
     /// A recovery has lost the key with which the cluster signs certificates.
     IssuerLost,
+    /// These storage nodes have joined after the restored backup, so their certificates cannot be renewed.
+    KeysUnknown(Vec<NodeId>),
 }
 
 /// With this many metadata nodes and hosts with storage nodes, a cluster works without any one machine.
@@ -140,6 +142,7 @@ impl Problem {
             Problem::Incomplete { .. } => ("incomplete", Severity::Notice),
             Problem::IssuerExposed(_) => ("issuer_exposed", Severity::Warning),
             Problem::IssuerLost => ("issuer_lost", Severity::Warning),
+            Problem::KeysUnknown(_) => ("keys_unknown", Severity::Warning),
         }
     }
 }

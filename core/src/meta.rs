@@ -55,7 +55,7 @@ pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
-pub use cluster::host::{Enrol, Enrolment, RecordHolder, host_of, nodes_of_host};
+pub use cluster::host::{Enrol, Enrolment, RecordHolder, host_of, nodes_of_host, nodes_without_host};
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
 pub use cluster::issuer::{holders, is_replaced, issuers, renewable_holder, signing_issuer};
 pub use cluster::membership::{Initialise, RegisterNode};

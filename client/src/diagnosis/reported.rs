@@ -123,6 +123,13 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             "a recovery has lost the key with which the cluster signs, so nobody can join or renew".to_owned(),
             advise("give it a new one").run(ROTATE),
         ),
+        Reported::KeysUnknown(nodes) => (
+            format!(
+                "a recovery has lost the record of {}, whose certificates are no longer renewed",
+                storage_names(nodes)
+            ),
+            advise("use the recovery key on each of these machines").run("certs renew --recovery-key recovery.key"),
+        ),
         Reported::WriteDomainsLowered(domains) => (
             format!(
                 "write_domains_max is {domains}: the loss of {} can lose acknowledged files",

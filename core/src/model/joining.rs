@@ -212,7 +212,9 @@ pub enum JoinRefusal {
     #[error("the cluster signs with this key; `dfs-cli certs rotate` replaces it")]
     IssuerInUse,
     /// The cluster has not certified this key, or a recovery has lost the record.
-    #[error("the cluster does not know this key; renew it with `dfs-cli certs renew --recovery-key FILE`")]
+    #[error(
+        "the cluster does not know this key; a user needs a new invitation, and a machine `dfs-cli certs renew --recovery-key FILE`"
+    )]
     UnknownKey,
     /// No host with this name has joined.
     #[error("the cluster does not know this host")]

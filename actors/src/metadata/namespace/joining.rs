@@ -187,7 +187,8 @@ impl NamespaceArguments {
             targets.into_iter().map(|(role, address)| Destination { address, role, node: None }).collect();
         let calls: Vec<_> =
             targets.iter().map(|to| peers.call(to, ConnectionClass::Control, &DescribeNode {}, deadline)).collect();
-        Ok(ProbedPorts { responded: join_all(calls).await.iter().map(Result::is_ok).collect(), time: self.now() })
+        let responded = join_all(calls).await.iter().map(Result::is_ok).collect();
+        Ok(ProbedPorts { responded, time: self.now(), level: self.raft.state().level })
     }
 
     async fn renew_certificate(&self, request: RenewCertificate, sender: Sender) -> Result<CertificateChain, Refusal> {

@@ -153,6 +153,10 @@ impl NamespaceArguments {
             self.raft.read_local(|view| meta::issuers(view).map(|all| (all, meta::signing_issuer(view).is_ok())));
         let ((issuers, can_sign), hosts) = (issuers.await?, self.raft.storage_nodes().staying_hosts());
         problems.extend(health::joining_problems(&issuers, can_sign, metadata.len() as u64, hosts as u64));
+        if cluster.history.number() > 0 {
+            let lost = self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
+            problems.extend((!lost.is_empty()).then_some(Problem::KeysUnknown(lost)));
+        }
         let (capacity_bytes, available_bytes, usable) =
             space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
         let alive = registered.iter().zip(&storage).filter(|(_, status)| status.health == Health::Alive);

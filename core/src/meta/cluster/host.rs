@@ -2,9 +2,10 @@
 //!
 //! A key that is known keeps its name, and a request without a new key uses up nothing. So an interrupted `join` can be repeated.
 
+use super::storage_nodes::StorageNodes;
 use super::{invitation, issuer, revocation};
 use crate::id::{KeyId, NodeId, NodeName, Role};
-use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX};
+use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
 use crate::meta::record::HostRecord;
 use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction};
@@ -14,6 +15,7 @@ use crate::quorum::Topology;
 use crate::refusal::Refusal;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The roles whose names are numbers.
 const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
@@ -243,6 +245,18 @@ pub fn host_of(view: &dyn StateReader, key: KeyId) -> Result<(String, HostRecord
 /// The state cannot be read.
 pub fn nodes_of_host(view: &dyn StateReader, name: &str) -> Result<Vec<NodeName>, StateError> {
     Ok(HOSTS.get(view, name.to_owned())?.into_iter().flat_map(|host| host.nodes.into_keys()).collect())
+}
+
+/// Returns up to [`TROUBLED_NODES_MAX`] storage nodes that no host has, because a recovery has lost their joining. A cluster
+/// with an authority outside has no hosts, and no such nodes.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn nodes_without_host(view: &dyn StateReader, nodes: &StorageNodes) -> Result<Vec<NodeId>, StateError> {
+    let hosts = HOSTS.range(..).rows(view, usize::MAX)?;
+    let known: BTreeSet<NodeName> = hosts.into_iter().flat_map(|(_, host)| host.nodes.into_keys()).collect();
+    let is_lost = |node: &NodeId| !known.is_empty() && !known.contains(&NodeName::storage(*node));
+    Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
 /// Removes a host. The leader has checked that it has no member of the metadata cluster.

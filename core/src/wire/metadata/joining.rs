@@ -1,6 +1,7 @@
 //! The requests with which machines and users join, and renew their certificates. None of them has the private key of its sender.
 
 use crate::encoding;
+use crate::format::FormatLevel;
 use crate::id::{ClusterId, KeyId, Role};
 use crate::model::{InvitedRole, KeyHolder, NodeAddress, PublicKey};
 use crate::time::WallTime;
@@ -83,6 +84,8 @@ pub struct ProbedPorts {
     pub responded: Vec<bool>,
     /// The time by the clock of the leader.
     pub time: WallTime,
+    /// The format level of the cluster, which the build of a new node must support.
+    pub level: FormatLevel,
 }
 
 /// Asks for a new certificate for the key of the sender.

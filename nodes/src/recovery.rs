@@ -4,7 +4,7 @@ use crate::environment::Environment;
 use crate::node::{StartError, lock, open_level};
 use crate::settings::{NodeSettings, RoleSettings};
 use dfs_core::format::LevelRange;
-use dfs_core::id::NodeId;
+use dfs_core::id::{ClusterId, NodeId};
 use dfs_engine::disk::directory::open_to_read;
 use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -15,7 +15,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// Makes this metadata node the only member of the metadata cluster, and begins a new history with the metadata of
-/// `source`. `lost` are the other metadata nodes that are known to have lost their disks for good.
+/// `source`. `lost` are the other metadata nodes that are known to have lost their disks for good. A backup must be of
+/// `cluster`, if that is given.
 ///
 /// Call this only if a majority of the metadata nodes has lost its data for good. Then start this node as usual, and the
 /// others with empty data directories.
@@ -27,6 +28,7 @@ pub fn recover(
     environment: Environment,
     source: RecoverySource,
     lost: BTreeSet<NodeId>,
+    cluster: Option<ClusterId>,
 ) -> BoxFuture<'_, Result<Result<RecoveredState, RecoveryError>, StartError>> {
     let Environment { world, identity, disk, stores, build, .. } = environment;
     let address = settings.advertise.unwrap_or(settings.listen);
@@ -51,6 +53,7 @@ pub fn recover(
                 stores,
                 source,
                 lost,
+                cluster,
                 levels,
             };
             Ok(recovery.run().await)

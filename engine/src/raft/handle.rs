@@ -250,12 +250,17 @@ impl RaftHandle {
     }
 
     /// Removes a metadata node from the cluster. The leader cannot remove itself, so it makes another node the leader.
+    /// `prepare` runs after all checks, and before the change.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] if this node is not the leader, or no longer. Repeat the request at the new leader.
     /// [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
-    pub async fn remove_member(&self, node: NodeId) -> Result<(), Refusal> {
-        self.members.remove_member(node).await
+    pub async fn remove_member(
+        &self,
+        node: NodeId,
+        prepare: impl Future<Output = Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
+        self.members.remove_member(node, prepare).await
     }
 
     /// Returns the replication progress of each metadata node. The result is empty if this node is not the leader.

@@ -105,7 +105,11 @@ impl MemberKeeper {
     }
 
     /// Removes a metadata node from the cluster. The leader cannot remove itself, so it makes another node the leader.
-    pub(super) async fn remove_member(&self, node: NodeId) -> Result<(), Refusal> {
+    pub(super) async fn remove_member(
+        &self,
+        node: NodeId,
+        prepare: impl Future<Output = Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS / 2);
         let (removed, voters) = loop {
@@ -132,6 +136,7 @@ impl MemberKeeper {
             }
             return Err(Refusal::NotLeader { leader: None });
         }
+        prepare.await?;
         let (lost, joining): (Vec<_>, Vec<_>) = removed.into_iter().partition(|member| member.votes);
         let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> { members.iter().map(|member| member.id).collect() };
         if !joining.is_empty() {

@@ -67,6 +67,8 @@ pub struct RecoverRaft<'w> {
     pub source: RecoverySource,
     /// The other metadata nodes that are known to have lost their disks for good.
     pub lost: BTreeSet<NodeId>,
+    /// The cluster that a backup must be of, if the machine knows its own.
+    pub cluster: Option<ClusterId>,
     /// The format levels of this build.
     pub levels: LevelRange,
 }
@@ -124,6 +126,9 @@ pub enum RecoveryError {
     /// The backup is incomplete or damaged.
     #[error("the backup is damaged or incomplete")]
     Backup,
+    /// The backup is not of [`RecoverRaft::cluster`].
+    #[error("this is a backup of another cluster")]
+    OtherCluster,
     /// Another build has written the backup, in a format that this one does not know.
     #[error("cannot restore the backup: {0}")]
     BackupFormat(io::Error),
@@ -202,6 +207,13 @@ impl RecoverRaft<'_> {
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
         drop(view);
+        if restores && self.cluster.is_some_and(|own| own != cluster.id) {
+            drop(machine.close());
+            let (disk, stores) = (self.disk.clone(), self.stores.clone());
+            self.blocking(move || Ok(remove_metadata(&*disk, &*stores)?)).await?;
+            self.unmark().await?;
+            return Err(RecoveryError::OtherCluster);
+        }
         let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
         let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
         let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
@@ -336,6 +348,11 @@ impl RecoverRaft<'_> {
         machine.begin_history(history, secret, self.world.wall_clock.now(), entry, members).await?;
         let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), number, Some(entry)).await;
         log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, me)).await?;
+        self.unmark().await
+    }
+
+    /// Removes the marker file.
+    async fn unmark(&self) -> Result<(), RecoveryError> {
         let disk = self.disk.clone();
         self.blocking(move || {
             disk.remove(MARKER)?;

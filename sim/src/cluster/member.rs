@@ -65,7 +65,7 @@ impl Member {
     /// Recovers the metadata cluster on this node, which must not be running. `lost` are the nodes without their disks.
     pub async fn recover_metadata(&mut self, source: RecoverySource, lost: BTreeSet<NodeId>) -> Result<(), AnyError> {
         let environment = self.boot();
-        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost).await;
+        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost, None).await;
         self.machine.crash(Crash::Process, || {});
         recovered??;
         Ok(())

@@ -55,6 +55,19 @@ impl Stage<'_> {
         self.step(format_args!("{days} days pass"), pass).await;
     }
 
+    /// Sets the clock of a node ahead until it has renewed its certificate, and then back.
+    pub async fn renew_with_clock_ahead(&self, node: Nodes, days: u64) {
+        let renew = async |cluster: &mut TestCluster, node| {
+            let (identity, ahead_ms) = (cluster.cluster.member(node)?.identity(), i64::try_from(days * DAY_MS)?);
+            let before = identity.expires();
+            cluster.machine(node)?.jump_clock(ahead_ms);
+            eventually(async || (identity.expires() > before).then_some(())).await?;
+            cluster.machine(node)?.jump_clock(-ahead_ms);
+            Ok(())
+        };
+        self.change("renew with a wrong clock on", node, renew).await;
+    }
+
     /// Certifies the key of a node with the root key, as `certs renew --recovery-key` does. Its certificate must have expired.
     pub async fn renew_with_root(&self, node: Nodes) {
         let now = self.users[1].user.world().wall_clock.now();

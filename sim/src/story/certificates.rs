@@ -13,6 +13,9 @@ pub(super) fn all() -> Vec<Story> {
         story("off-for-a-year", 3, 4, off_for_a_year)
             .with_root()
             .shows("Metadata nodes sign their own expired certificates, and the recovery key renews that of a storage node (162)."),
+        story("renewed-ahead", 3, 3, renewed_ahead)
+            .with_root()
+            .shows("A certificate that was signed while a clock was months ahead works when the clock is right again (162)."),
         story("rotation", 3, 4, rotation)
             .with_root()
             .shows("The issuer is replaced during an upload, and nodes that were off meanwhile come back (163)."),
@@ -61,6 +64,14 @@ async fn off_for_a_year(stage: &Stage<'_>) {
     stage.renew_with_root(Storage(1)).await;
     stage.until_whole().await;
     stage.until_renewed().await;
+}
+
+async fn renewed_ahead(stage: &Stage<'_>) {
+    begin(stage).await;
+    stage.renew_with_clock_ahead(Follower, 200).await;
+    stage.blackout().await;
+    stage.recover_all().await;
+    stage.until_whole().await;
 }
 
 async fn rotation(stage: &Stage<'_>) {

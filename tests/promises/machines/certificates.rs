@@ -174,6 +174,8 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
         fs::remove_dir_all(site.path(&format!("m{machine}/metadata-{machine}"))).unwrap();
     }
     site.run(1, recover).fails(2, "--recovery-key");
+    Site::founded("a").admin(&format!("meta backup {}", site.path("foreign").display())).succeeds();
+    site.run(1, "meta recover --from foreign --recovery-key recovery.key").fails(1, "a backup of another cluster");
     let recovered = site.run(1, &format!("{recover} --recovery-key recovery.key")).succeeds();
     assert!(recovered.stderr.contains("dfs-cli disks replace metadata-3"), "{recovered:?}");
     (1..=3).for_each(|machine| site.start(machine));

@@ -17,8 +17,9 @@ use std::time::Duration;
 
 /// How long a root and its issuers are valid: 50 years. Every machine trusts the root, so nothing can replace it.
 const ROOT_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 3600);
-/// How long before its creation a certificate is valid: 30 days. Nobody watches a renewal, so a wrong clock must not make it fail.
-const BACKDATING: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long before its creation a certificate is valid: since 1970. A clock that is far ahead causes a renewal, and that certificate
+/// must still work when the clock is right again.
+const BACKDATING: Duration = Duration::MAX;
 
 impl Authority {
     /// Creates the root of a new cluster.

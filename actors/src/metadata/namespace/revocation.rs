@@ -23,7 +23,7 @@ impl NamespaceArguments {
     /// Removes a metadata node, and bars its number. The entry comes first: it has no effect while the node is a member,
     /// and a failure between the two steps must not leave a removed node with its rights.
     pub(super) async fn bar_and_remove(&self, node: NodeId) -> Result<(), Refusal> {
-        self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await?;
-        self.raft.remove_member(node).await
+        let bar = async { self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await.map(drop) };
+        self.raft.remove_member(node, bar).await
     }
 }

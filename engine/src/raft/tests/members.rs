@@ -182,7 +182,7 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     for id in (1..=4).map(NodeId) {
         loop {
             let leader = cluster.leader().await;
-            match cluster.nodes[&leader].raft.remove_member(id).await {
+            match cluster.nodes[&leader].raft.remove_member(id, async { Ok(()) }).await {
                 Ok(()) => break,
                 // The leader first gives the lead to another node, which may not have heard from the others yet.
                 Err(Refusal::MajorityNeeded { .. }) => {}
@@ -194,6 +194,6 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     }
     cluster.write(register(3)).await;
     assert_eq!(registered(cluster.node(5)), 3);
-    let last = cluster.node(5).remove_member(NodeId(5)).await;
+    let last = cluster.node(5).remove_member(NodeId(5), async { panic!("a refused removal is not prepared") }).await;
     assert_eq!(last, Err(Refusal::MajorityNeeded { responding: 0, needed: 1 }));
 }

@@ -26,6 +26,7 @@ impl Cluster {
             stores,
             source,
             lost,
+            cluster: None,
             levels: Default::default(),
         };
         let recovered = world.scope.enter(recover.run()).await;

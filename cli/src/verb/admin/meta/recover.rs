@@ -79,7 +79,8 @@ impl RecoverArgs {
             settings.metrics_listen = MetricsListen::Off;
             let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
             let scope = environment.world.scope.clone();
-            let recovered = dfs_nodes::recover(&settings, environment, source, lost).await;
+            let cluster = machine.as_ref().map(MachineDirectory::read).transpose()?.map(|file| file.cluster);
+            let recovered = dfs_nodes::recover(&settings, environment, source, lost, cluster).await;
             scope.kill();
             let recovered = recovered.map_err(|error| match error {
                 StartError::InUse => Failure::new(Exit::Failure, error),
@@ -156,7 +157,7 @@ fn explain(error: RecoveryError) -> Failure {
             "if most metadata nodes have kept their disks, start them all instead; otherwise stop this one first"
         }
         RecoveryError::Silent(_) => "if their disks are lost for good, name them with --lost; otherwise start them",
-        RecoveryError::Backup => "use another backup",
+        RecoveryError::Backup | RecoveryError::OtherCluster => "use another backup",
         RecoveryError::BackupFormat(_)
         | RecoveryError::RestoreInterrupted
         | RecoveryError::Open(_)

@@ -30,28 +30,7 @@ macro_rules! calls {
     };
 }
 
-const CALLS: &[Call] = calls! {
-    CreateBlob, AllocateGroup, Once<Commit>, StatFile, ListFiles, LocateGroups, Once<DeleteFile>, WhoLeads,
-    ListNodes, ClusterStatus, Once<MoveName>, ShowSettings, Once<ChangeSettings>, ResumeUpload, LocateUpload,
-    ListLevel, ListUploads, NodeHistory, ShowTime, Once<AddMetadataNode>, Once<RemoveMetadataNode>, ForwardRequest,
-    ServeForwarded, ReadBackup, Once<MakeDirectory>, Once<RemoveDirectory>, Once<MakeLink>, ListExtents,
-    ListDeleted, Once<DeleteFiles>, PrepareBlob, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
-    Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
-    DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
-    FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,
-    Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
-    Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
-    WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
-    Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
-    ShowGrants, CheckWrites,
-    ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,
-    Once<ImportKeySecret>, Once<SetBucketLimit>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
-    FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,
-    Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
-    ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
-    Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
-    ListHolders, Once<RemoveHost>,
-};
+const CALLS: &[Call] = include!("fuzz/calls.rs");
 
 /// The messages that are on a stream between a request and its reply, or in place of the reply.
 const OTHERS: [Target; 5] =
@@ -67,7 +46,7 @@ fn every_request_and_every_reply_is_fuzzed() {
     let fuzzed: BTreeSet<_> = CALLS.iter().map(|call| call.number).collect();
     for table in tables {
         for row in table.rows {
-            assert!(fuzzed.contains(&(table.service, row.method)), "add {} to CALLS", row.name);
+            assert!(fuzzed.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
         }
     }
     let unreached = CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));

@@ -30,7 +30,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("dfs-fuzz", &[]),
-    ("dfs-tests", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli"]),
+    ("dfs-formats", &[]),
+    (
+        "dfs-tests",
+        &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli", "dfs-formats"],
+    ),
 ];
 
 /// For each of these libraries, the only crates that may use it.

@@ -3,6 +3,7 @@
 mod certificates;
 mod disks;
 mod joining;
+mod releases;
 
 use crate::cluster::{ClusterPermit, CommandResult, bytes, executable, finish, signal, wait_until};
 use rustix::process::Signal;

@@ -36,7 +36,7 @@ pub struct S3 {
     pub key: Option<Key>,
 }
 
-fn key_in(output: &Value) -> Option<Key> {
+pub fn key_in(output: &Value) -> Option<Key> {
     let field = |name: &str| output[name].as_str().expect("a key").to_owned();
     Some(Key { id: field("access_key_id"), secret: field("secret_access_key") })
 }
@@ -95,7 +95,7 @@ impl S3 {
 
     /// Begins a request. `target` is a path with an optional query, and is not percent-encoded.
     pub fn request(&self, method: &str, target: &str) -> Request {
-        Request::new(self, method, target)
+        Request::new(&self.address, self.key.as_ref(), method, target)
     }
 
     pub fn get(&self, target: &str) -> Request {

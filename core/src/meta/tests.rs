@@ -13,6 +13,7 @@ mod domains;
 mod edit;
 mod extent;
 mod extent_limit;
+mod formats;
 mod group_facts;
 mod group_index;
 mod history;

@@ -2,6 +2,7 @@
 
 mod damage;
 mod deletion;
+mod formats;
 mod fuzz;
 pub(crate) mod machine;
 mod power;

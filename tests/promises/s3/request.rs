@@ -1,7 +1,7 @@
 //! Builds and signs requests.
 
-use super::signature::{Signer, sha256};
-use super::{Connection, Response, S3};
+use super::signature::{Key, Signer, sha256};
+use super::{Connection, Response};
 use std::collections::BTreeMap;
 
 const PAYLOAD: &str = "x-amz-content-sha256";
@@ -30,15 +30,15 @@ fn encode(text: &str, kept: &[u8]) -> String {
 }
 
 impl Request {
-    pub(super) fn new(s3: &S3, method: &str, target: &str) -> Request {
+    pub fn new(address: &str, key: Option<&Key>, method: &str, target: &str) -> Request {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let request = Request {
-            address: s3.address.clone(),
-            signer: s3.key.as_ref().map(|key| Signer::new(key, 0)),
+            address: address.to_owned(),
+            signer: key.map(|key| Signer::new(key, 0)),
             method: method.to_owned(),
             path: encode(path, b"/"),
             query: Vec::new(),
-            headers: [("host".to_owned(), s3.address.clone())].into(),
+            headers: [("host".to_owned(), address.to_owned())].into(),
             unsigned: Vec::new(),
             body: Vec::new(),
             expires: None,

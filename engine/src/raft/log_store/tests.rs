@@ -1,4 +1,5 @@
 mod durability;
+mod formats;
 mod fuzz;
 
 use super::super::state_machine::StateMachine;

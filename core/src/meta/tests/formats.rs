@@ -1,0 +1,257 @@
+//! Compares tables, commands, messages and signed bytes with those of each release. See `formats/README.md`.
+
+use crate::checksum::{ChunkSums, Digest};
+use crate::encoding::encode;
+use crate::format::FormatLevel;
+use crate::id::{InodeId, NodeId};
+use crate::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
+use crate::location::Location;
+use crate::meta::record::{NodeCopies, Resource, SecretRecord, UserRecord};
+use crate::meta::state::tables;
+use crate::meta::table::{Key, Queue, Record, Table};
+use crate::meta::{Command, Entry, Outcome};
+use crate::refusal::Refusal;
+use crate::repair::{GroupId, RecordedNeed};
+use crate::settings::{CLUSTER_SETTINGS, ClusterSettings};
+use crate::token::{Permission, StoreKey, TokenSecret};
+use crate::wire::chunk::*;
+use crate::wire::membership::*;
+use crate::wire::metadata::*;
+use crate::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
+use crate::wire::{PROTOCOL_VERSIONS, Request, Service};
+use dfs_formats::Catalog;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+#[test]
+fn encodings_are_those_of_the_releases() {
+    let mut catalog = Catalog::default();
+    for trial in ["Command::SetNote", "Outcome::SetNote", "SettingKey::TrialNoteMax"] {
+        catalog.leave_out(trial);
+    }
+    add_settings(&mut catalog);
+    add_commands(&mut catalog);
+    add_tables(&mut catalog);
+    add_messages(&mut catalog);
+    add_signed_bytes(&mut catalog);
+    add_derived_values(&mut catalog);
+    catalog.check("core");
+    catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire"), &[]);
+}
+
+fn add_settings(catalog: &mut Catalog) {
+    let (first, later): (Vec<_>, Vec<_>) =
+        CLUSTER_SETTINGS.iter().copied().partition(|setting| setting.level == FormatLevel::FIRST);
+    // With a value for each setting, no sample depends on the defaults.
+    let list: Vec<(u16, u64)> = (0..).zip(1..).take(first.len()).collect();
+    catalog.set_list("(u16, u64)", &list);
+    catalog.message::<ClusterSettings>("settings");
+    for setting in CLUSTER_SETTINGS {
+        catalog.text(format!("setting {}", setting.name), format!("#{} level {}", setting.key as u16, setting.level));
+    }
+    later.iter().for_each(|setting| catalog.text(format!("setting {} default", setting.name), setting.default()));
+}
+
+fn add_commands(catalog: &mut Catalog) {
+    // The results of these commands are not kept.
+    for row in include_str!("../log/command.rs").lines().filter_map(|row| row.trim().strip_prefix("repeatable ")) {
+        catalog.leave_out(format!("Outcome::{}", row.split(' ').next().unwrap()));
+    }
+    catalog.message::<Entry>("entry");
+    catalog.messages::<Outcome>("result");
+    for sample in catalog.variants::<Command>() {
+        catalog.encoded(format!("command of level {}", sample.value.level()), &sample, &encode(&sample.value));
+    }
+}
+
+/// A table or a queue.
+trait Rows {
+    fn add_to(self, catalog: &mut Catalog);
+}
+
+impl<K: Key + Serialize + DeserializeOwned, V: Record> Rows for Table<K, V> {
+    fn add_to(self, catalog: &mut Catalog) {
+        add_keys(catalog, self);
+        add_record(catalog, self);
+    }
+}
+
+impl<V: Record> Rows for Queue<V> {
+    fn add_to(self, catalog: &mut Catalog) {
+        Table::<u64, V>::new(self.number(), "").add_to(catalog);
+    }
+}
+
+/// Returns the name of the table with this number, if there is one.
+fn table_name(number: u8) -> Option<&'static str> {
+    tables::record(&[number], &[]).err().map(|damaged| damaged.table).filter(|name| *name != "unknown")
+}
+
+fn key_bytes<K: Key, V: Record>(table: Table<K, V>, key: &K) -> Vec<u8> {
+    let bytes = table.encode(key);
+    assert_eq!(K::read(&mut &bytes[1..]).map(|read| table.encode(&read)).as_ref(), Some(&bytes));
+    bytes
+}
+
+fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
+    for key in catalog.variants::<K>() {
+        let name = format!("table {} key", table_name(table.number()).unwrap());
+        catalog.encoded(name, &key, &key_bytes(table, &key.value));
+    }
+}
+
+fn add_record<K: Key, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
+    let (name, sample) = (table_name(table.number()).unwrap(), catalog.sample::<V>());
+    let bytes = sample.value.to_bytes();
+    assert_eq!(V::from_bytes(&bytes).is_some(), sample.value.is_sound(), "{name}");
+    catalog.encoded(format!("table {name} version {}", V::VERSION), &sample, &bytes);
+}
+
+/// Adds an older version of the record `V`, with the fields of `Old`. Checks that this build reads it, and writes it at `level`.
+fn add_older_record<V: Record, Old: Record>(catalog: &mut Catalog, table: u8, level: FormatLevel) {
+    add_record(catalog, Table::<(), Old>::new(table, ""));
+    let bytes = catalog.sample::<Old>().value.to_bytes();
+    let record = V::from_older(Old::VERSION, &bytes[1..]).expect("an older version stays readable");
+    assert_eq!(record.to_older(level), Some(bytes));
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "UserRecord")]
+struct UserRecord2 {
+    groups: Vec<String>,
+    buckets_max: u32,
+}
+
+impl Record for UserRecord2 {
+    const VERSION: u8 = 2;
+}
+
+/// Returns all variants of an enum that is a part of keys.
+fn key_variants<K: Key>() -> impl Iterator<Item = K> {
+    (0..u8::MAX).filter_map(|number| K::read(&mut &[number][..]))
+}
+
+fn add_tables(catalog: &mut Catalog) {
+    use tables::*;
+    let mut added = BTreeSet::from([USERS.number(), ALLOTMENTS.number(), REPAIR_NEEDS.number()]);
+    macro_rules! add {
+        ($($table:ident)+) => {$(
+            $table.add_to(catalog);
+            added.insert($table.number());
+        )+};
+    }
+    add! {
+        CLUSTER COUNTERS SECRETS QUEUE_BOUNDS NODES LEADERSHIPS REQUESTS REQUEST_ORDER EVENTS REVOCATIONS REVOKED
+        ISSUER ENTRIES INODES LINKS INODE_RESERVATIONS EXTENTS OLD_VERSIONS OLD_REVISIONS TRASH REMOVED RANGES SHARES
+        CHANGES DISPLACED BLOBS USES UPLOADS OPEN_UPLOADS ABANDONED GROUPS PLACED_ON RECEIPTS FREED SESSIONS CLAIMS
+        CLAIMED_BY LOST_CLAIMS USAGE SUBDIRECTORIES QUOTAS CHARGES TRASH_BELOW EXCESS_TRASH GRANTS GRANTED_TO
+        GRANTED_BY ACCESS_KEYS USER_KEYS BUCKETS OWNED_BUCKETS BUCKET_SETTINGS KEPT_VERSIONS NULL_VERSIONS MULTIPARTS
+        PARTS ENDED_MULTIPARTS VERSION_PARTS INVITATIONS HOLDERS HOSTS LAST_NUMBERS
+    }
+
+    // The newest version belongs to the trial level.
+    add_keys(catalog, USERS);
+    add_older_record::<UserRecord, UserRecord2>(catalog, USERS.number(), FormatLevel::FIRST);
+
+    // These keys do not implement `Deserialize`.
+    add_record(catalog, ALLOTMENTS);
+    for resource in key_variants::<Resource>() {
+        catalog.bytes(format!("table ALLOTMENTS key {resource:?}"), key_bytes(ALLOTMENTS, &("a".into(), resource)));
+    }
+    add_record(catalog, REPAIR_NEEDS);
+    let group = catalog.sample::<GroupId>().value;
+    for need in key_variants::<RecordedNeed>() {
+        catalog.bytes(format!("table REPAIR_NEEDS key {need:?}"), key_bytes(REPAIR_NEEDS, &(need, group)));
+    }
+    for number in [0, 247, 248, u64::MAX] {
+        catalog.bytes(format!("table INODES key {number}"), key_bytes(INODES, &InodeId(number)));
+    }
+
+    let missing: Vec<_> = (0..ENGINE_TABLES).filter(|number| !added.contains(number)).filter_map(table_name).collect();
+    assert!(missing.is_empty(), "add these tables to the list in `add_tables`: {missing:?}");
+}
+
+fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
+    let number = (R::SERVICE, R::METHOD);
+    if number != (Service::Namespace, <Once<SetNote>>::METHOD) {
+        let name = format!("call {} {:03} version {}", R::SERVICE.name(), R::METHOD, R::VERSION);
+        catalog.message::<R>(format!("{name} request"));
+        catalog.message::<R::Reply>(format!("{name} reply"));
+    }
+    number
+}
+
+fn add_messages(catalog: &mut Catalog) {
+    macro_rules! calls {
+        ($($request:ty,)+) => { [$(add_call::<$request>(catalog)),+] };
+    }
+    let added = include!("../../../tests/fuzz/calls.rs");
+    for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
+        for row in table.rows {
+            assert!(added.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
+        }
+    }
+    catalog.messages::<WriteAnswer>("stream write answer");
+    catalog.message::<WriteTrailer>("stream write trailer");
+    catalog.message::<ReadTrailer>("stream read trailer");
+    catalog.message::<Digest>("stream checksum");
+
+    catalog.messages::<Refusal>("refusal");
+    // The texts of the other refusals may change.
+    let refusal = Refusal::Unknown { is_retryable: true, text: "text".into() };
+    catalog.bytes("refusal with class and text", encode(&refusal.for_peer()));
+    for service in Service::ALL {
+        catalog.text(format!("service {}", service.name()), service as u8);
+    }
+    for version in PROTOCOL_VERSIONS {
+        catalog.text(format!("protocol {version}"), "supported");
+    }
+}
+
+fn add_signed_bytes(catalog: &mut Catalog) {
+    let (secret, key, node) = (TokenSecret([1; 32]), StoreKey([2; 32]), NodeId(3));
+    let (blob, group, epoch, chunk_size, write_quorum, address, domains, chunk, checksum, expires) =
+        catalog.sample().value;
+    let (client, nodes, domains) = ("alice", &[address], &[domains]);
+    for permission in [
+        Permission::Read { client, blob },
+        Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains },
+        Permission::Copy { source: node, chunk, epoch, checksum },
+    ] {
+        // A new variant also needs a value in the list above.
+        let name = match permission {
+            Permission::Read { .. } => "read",
+            Permission::Write { .. } => "write",
+            Permission::Copy { .. } => "copy",
+        };
+        catalog.bytes(format!("signed {name} permission"), encode(&permission));
+        catalog.bytes(format!("signed {name} token"), encode(&key.issue(&permission, expires)));
+    }
+    let (store, position, cluster, revoked, sender) = catalog.sample().value;
+    catalog.bytes("signed copy proof", encode(&key.prove(chunk, epoch, checksum, 4)));
+    catalog.bytes("signed position", encode(&key.sign_position(position)));
+    catalog.bytes("signed revocations", SignedRevocations::message(cluster, &[revoked]));
+    catalog.bytes("signed joining key", ProvenKey::message(sender));
+    catalog.bytes("secret of a store", secret.key(node, store).0);
+    catalog.bytes("secret of the leader", secret.leader_key().0);
+    catalog.bytes("secret of access keys", SecretRecord::new(secret).keys.0);
+}
+
+/// Adds the values whose meaning their type does not show.
+fn add_derived_values(catalog: &mut Catalog) {
+    for right in Right::ALL {
+        catalog.bytes(format!("value of the right {right:?}"), encode(&Rights::from(right)));
+    }
+    let (node, generation, held, bad, verified, verified_in) = catalog.sample().value;
+    catalog.bytes("value of copies", encode(&NodeCopies { node, generation, held, bad, verified, verified_in }));
+    let (location, revision, key): (Location, _, PublicKey) = catalog.sample().value;
+    catalog.bytes("value of failure domains", encode(&location.domains()));
+    catalog.bytes("value of an ETag", encode(&Etag::of_revision(revision)));
+    catalog.bytes("value of a key id", key.id().0);
+    catalog.bytes("value of a chunk checksum", ChunkSums::of(&vec![1; 100_000]).checksum().0);
+    catalog.text("value of bytes in a block", BLOCK_BYTES);
+    catalog.text("value of chunks in a group", CHUNKS_PER_GROUP);
+    catalog.text("value of bytes in a range", RANGE_BYTES);
+}

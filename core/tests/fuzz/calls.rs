@@ -1,0 +1,23 @@
+// All requests. The fuzz targets and the test of the released encodings include this list.
+calls! {
+    CreateBlob, AllocateGroup, Once<Commit>, StatFile, ListFiles, LocateGroups, Once<DeleteFile>, WhoLeads,
+    ListNodes, ClusterStatus, Once<MoveName>, ShowSettings, Once<ChangeSettings>, ResumeUpload, LocateUpload,
+    ListLevel, ListUploads, NodeHistory, ShowTime, Once<AddMetadataNode>, Once<RemoveMetadataNode>, ForwardRequest,
+    ServeForwarded, ReadBackup, Once<MakeDirectory>, Once<RemoveDirectory>, Once<MakeLink>, ListExtents,
+    ListDeleted, Once<DeleteFiles>, PrepareBlob, Once<ReserveInodes>, Once<SetNodeMode>, CountCopies, OpenEntry,
+    Once<SetReplication>, ShowReplication, ListEvents, FindReceipts, ExplainChunks, FindEntry, Once<SetAttributes>,
+    DiscardUnknown, Once<Purge>, Once<ExchangeNames>, Once<OpenSession>, RenewSession, EndSession, SetClaim,
+    FindConflict, FindUnlinked, ListSessions, ListClaims, Register, Heartbeat, CheckInventory, DropCopies,
+    Once<SetQuota>, ShowUsage, ListUsage, ListQuotas, ShowSpace, AbortUpload, CheckUsage,
+    Once<RevokeKey>, ListRevocations, FetchRevocations, ReturnRevocations,
+    WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
+    Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
+    ShowGrants, CheckWrites,
+    ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,
+    Once<ImportKeySecret>, Once<SetBucketLimit>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
+    FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,
+    Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
+    ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
+    Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
+    ListHolders, Once<RemoveHost>,
+}

@@ -1,0 +1,302 @@
+//! A deserializer that makes up a value, and notes the fields and variants that the type asks for.
+//!
+//! Numbers and texts come from a counter, so neighbouring fields differ. The stored samples depend on these values: do not change them.
+
+use crate::{Sample, encode};
+use postcard::Error;
+use serde::de::value::U32Deserializer;
+use serde::de::{DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde::{Deserializer, Serialize};
+use std::any::type_name;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Names = &'static [&'static str];
+
+/// Exceptions from the usual samples.
+#[derive(Default)]
+pub struct Rules {
+    /// Variants that are never chosen, as `Enum::Variant`.
+    pub left_out: BTreeSet<String>,
+    /// The shape and the encoding of lists, by the name of their Rust type.
+    pub lists: BTreeMap<&'static str, (String, Vec<u8>)>,
+}
+
+/// What one sample contains.
+#[derive(Default)]
+pub struct Trace {
+    /// The name and the description of each struct and variant.
+    pub types: Vec<(String, String)>,
+    /// The enums, in the order of the encoding.
+    pub enums: Vec<FoundEnum>,
+}
+
+pub struct FoundEnum {
+    pub name: String,
+    /// The numbers and names of the variants that are not left out.
+    pub variants: Vec<(u32, &'static str)>,
+    pub chosen: u32,
+}
+
+pub struct Sampler<'r> {
+    rules: &'r Rules,
+    /// The variants of the first enums in the sample.
+    choices: &'r [u32],
+    counter: u8,
+    /// A stack. Each value replaces the shapes of its parts with its own.
+    shapes: Vec<String>,
+    trace: Trace,
+}
+
+impl<'r> Sampler<'r> {
+    /// Makes a sample, and checks that the type reads what it writes.
+    pub fn run<T: Serialize + DeserializeOwned>(rules: &'r Rules, choices: &'r [u32]) -> (Sample<T>, Trace) {
+        let mut sampler = Sampler { rules, choices, counter: 0, shapes: Vec::new(), trace: Trace::default() };
+        let name = type_name::<T>();
+        let Ok(value) = T::deserialize(&mut sampler) else {
+            panic!("{name} refuses its sample after {:?}", sampler.shapes)
+        };
+        let bytes = encode(&value);
+        let again = postcard::from_bytes::<T>(&bytes).map(|read| encode(&read));
+        assert_eq!(again, Ok(bytes), "{name} does not read what it writes");
+        (Sample { value, shape: sampler.pop(), variant: "" }, sampler.trace)
+    }
+
+    fn next(&mut self, shape: &str) -> u8 {
+        self.shapes.push(shape.to_owned());
+        self.counter = self.counter.wrapping_add(1);
+        self.counter
+    }
+
+    fn pop(&mut self) -> String {
+        self.shapes.pop().expect("each value has a shape")
+    }
+
+    fn wrap(&mut self, before: &str, parts: usize, after: &str) {
+        let parts = self.shapes.split_off(self.shapes.len() - parts);
+        self.shapes.push(format!("{before}{}{after}", parts.join(", ")));
+    }
+
+    fn join_tuple(&mut self, length: usize) {
+        let start = self.shapes.len() - length;
+        if length > 1 && self.shapes[start..].windows(2).all(|pair| pair[0] == pair[1]) {
+            self.shapes.truncate(start + 1);
+            self.wrap("[", 1, &format!("; {length}]"));
+        } else {
+            self.wrap("(", length, ")");
+        }
+    }
+
+    fn join_fields(&mut self, fields: Names) {
+        for (shape, field) in self.shapes.iter_mut().rev().zip(fields.iter().rev()) {
+            *shape = format!("{field}: {shape}");
+        }
+        self.wrap("{", fields.len(), "}");
+    }
+
+    /// Gives the last shape a name.
+    fn define(&mut self, name: &str, rust_name: &str) {
+        // Serde does not reveal the parameter of a range, so all ranges would have one name.
+        if !["Range", "RangeInclusive"].contains(&name) {
+            let (name, shape) = (with_parameters(name, rust_name), self.pop());
+            self.trace.types.push((name.clone(), shape));
+            self.shapes.push(name);
+        }
+    }
+
+    fn choose(&mut self, name: &str, variants: Names) -> u32 {
+        let mut variants: Vec<_> = (0_u32..).zip(variants.iter().copied()).collect();
+        variants.retain(|(_, variant)| !self.rules.left_out.contains(&format!("{name}::{variant}")));
+        let chosen = self.choices.get(self.trace.enums.len()).copied().unwrap_or(variants[0].0);
+        self.trace.enums.push(FoundEnum { name: name.to_owned(), variants, chosen });
+        chosen
+    }
+
+    fn define_variant(&mut self, name: String, variants: Names, chosen: u32) {
+        let shape = self.pop();
+        self.trace.types.push((format!("{name}::{}", variants[chosen as usize]), format!("#{chosen} {shape}")));
+        self.shapes.push(name);
+    }
+}
+
+/// Appends the parameters of a generic type to its name, without their modules.
+fn with_parameters(name: &str, rust_name: &str) -> String {
+    let parameters = rust_name.find('<').map_or("", |start| &rust_name[start..]);
+    let is_in_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+    parameters.split("::").fold(name.to_owned(), |name, part| name + part.trim_end_matches(is_in_word))
+}
+
+macro_rules! values {
+    ($($method:ident $visit:ident $shape:literal $value:expr;)+) => {$(
+        fn $method<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
+            let value: fn(u8) -> _ = $value;
+            visitor.$visit(value(self.next($shape)))
+        }
+    )+};
+}
+
+impl<'r> Deserializer<'r> for &mut Sampler<'r> {
+    type Error = Error;
+
+    // The wider numbers take several bytes. They and the texts are valid as chunk sizes, modes, names and secrets.
+    values! {
+        deserialize_bool visit_bool "bool" |count| count % 2 == 1;
+        deserialize_u8 visit_u8 "u8" |count| count;
+        deserialize_u16 visit_u16 "u16" |count| 0x100 + u16::from(count);
+        deserialize_u32 visit_u32 "u32" |count| 0x200 + u32::from(count);
+        deserialize_u64 visit_u64 "u64" |count| 0x300 + u64::from(count);
+        deserialize_u128 visit_u128 "u128" |count| 0x400 + u128::from(count);
+        deserialize_i8 visit_i8 "i8" u8::cast_signed;
+        deserialize_i16 visit_i16 "i16" |count| -i16::from(count);
+        deserialize_i32 visit_i32 "i32" |count| -i32::from(count);
+        deserialize_i64 visit_i64 "i64" |count| -i64::from(count);
+        deserialize_i128 visit_i128 "i128" |count| -i128::from(count);
+        deserialize_f32 visit_f32 "f32" f32::from;
+        deserialize_f64 visit_f64 "f64" f64::from;
+        deserialize_char visit_char "char" char::from;
+        deserialize_str visit_string "text" |count| format!("text-{count:03}");
+        deserialize_string visit_string "text" |count| format!("text-{count:03}");
+        deserialize_bytes visit_byte_buf "bytes" |count| format!("b{count}").into_bytes();
+        deserialize_byte_buf visit_byte_buf "bytes" |count| format!("b{count}").into_bytes();
+    }
+
+    serde::forward_to_deserialize_any! { <V: Visitor<'r>> identifier ignored_any }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_any<V: Visitor<'r>>(self, _: V) -> Result<V::Value, Error> {
+        panic!("the sampler has no value for {}", type_name::<V::Value>())
+    }
+
+    fn deserialize_unit<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.join_tuple(0);
+        visitor.visit_unit()
+    }
+
+    fn deserialize_option<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_some(&mut *self)?;
+        self.wrap("Option<", 1, ">");
+        Ok(value)
+    }
+
+    fn deserialize_seq<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
+        if let Some((shape, bytes)) = self.rules.lists.get(type_name::<V::Value>()) {
+            self.shapes.push(shape.clone());
+            return postcard::Deserializer::from_bytes(bytes).deserialize_seq(visitor);
+        }
+        let value = visitor.visit_seq(Items { sampler: self, left: 1 })?;
+        self.wrap("[", 1, "]");
+        Ok(value)
+    }
+
+    fn deserialize_map<V: Visitor<'r>>(self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_map(Items { sampler: self, left: 1 })?;
+        self.wrap("Map<", 2, ">");
+        Ok(value)
+    }
+
+    fn deserialize_tuple<V: Visitor<'r>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_seq(Items { sampler: self, left: length })?;
+        self.join_tuple(length);
+        Ok(value)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'r>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+        let value = self.deserialize_unit(visitor)?;
+        self.define(name, type_name::<V::Value>());
+        Ok(value)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'r>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_newtype_struct(&mut *self)?;
+        self.define(name, type_name::<V::Value>());
+        Ok(value)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'r>>(
+        self,
+        name: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let value = self.deserialize_tuple(length, visitor)?;
+        self.define(name, type_name::<V::Value>());
+        Ok(value)
+    }
+
+    fn deserialize_struct<V: Visitor<'r>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value, Error> {
+        let value = self.struct_variant(fields, visitor)?;
+        self.define(name, type_name::<V::Value>());
+        Ok(value)
+    }
+
+    fn deserialize_enum<V: Visitor<'r>>(self, name: &str, variants: Names, visitor: V) -> Result<V::Value, Error> {
+        let name = with_parameters(name, type_name::<V::Value>());
+        let chosen = self.choose(&name, variants);
+        let value = visitor.visit_enum(&mut *self)?;
+        self.define_variant(name, variants, chosen);
+        Ok(value)
+    }
+}
+
+impl<'r> EnumAccess<'r> for &mut Sampler<'r> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'r>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        let chosen = self.trace.enums.last().expect("a variant was chosen").chosen;
+        Ok((seed.deserialize(U32Deserializer::<Error>::new(chosen))?, self))
+    }
+}
+
+impl<'r> VariantAccess<'r> for &mut Sampler<'r> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        self.join_tuple(0);
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'r>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'r>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'r>>(self, fields: Names, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_seq(Items { sampler: self, left: fields.len() })?;
+        self.join_fields(fields);
+        Ok(value)
+    }
+}
+
+/// The items of a list or map, or the fields of a struct.
+struct Items<'s, 'r> {
+    sampler: &'s mut Sampler<'r>,
+    left: usize,
+}
+
+impl<'r> SeqAccess<'r> for Items<'_, 'r> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        Ok(Some(seed.deserialize(&mut *self.sampler)?))
+    }
+}
+
+impl<'r> MapAccess<'r> for Items<'_, 'r> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.sampler)
+    }
+}

@@ -1,0 +1,117 @@
+//! Writes the cluster of a new release. The tests expect this content in all releases, so only add to it.
+
+use super::{ARCHIVE, LARGE_BYTES, OUTPUTS, RECORDED_NETWORK, Site, content};
+use dfs_client::Client;
+use serde_json::Value;
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, symlink};
+
+/// Commands whose output stays the same after a restart and after a recovery.
+const QUERIES: [&str; 8] = [
+    "list",
+    "users show alice",
+    "groups list",
+    "grants in-snapshot",
+    "grants in-log",
+    "quota",
+    "s3 bucket list",
+    "s3 key list --user alice",
+];
+const STORED: &str = "m1 m2 m3 a1 b1 a2 metadata.backup recovery.key s3.secret access-key.json alice.toml";
+
+#[tokio::test]
+#[ignore = "scripts/record-formats runs it"]
+async fn record_the_cluster_of_a_release() {
+    let Some(release) = dfs_formats::directory_to_write() else { return };
+    let site = found();
+    write_files(&site, "in-snapshot");
+    site.admin("s3 bucket create bucket --owner alice --object-lock").succeeds();
+    site.s3("PUT", "/bucket/object").body("one").send().succeeds();
+
+    let client = Client::connect(site.path("home/.config/dfs")).await.unwrap();
+    client.admin().take_snapshot().await.unwrap();
+    client.close().await;
+
+    write_files(&site, "in-log");
+    write_objects(&site);
+    site.admin("settings set upload_expiry_ms=9d").succeeds();
+    site.until_repaired();
+    site.admin("s3 secret export s3.secret").succeeds();
+    site.admin("meta backup metadata.backup").succeeds();
+    let outputs: Value = QUERIES.into_iter().map(|line| (line, site.json_lines(line))).collect();
+    fs::write(release.join(OUTPUTS), format!("{outputs:#}\n")).unwrap();
+
+    for machine in [3, 2, 1] {
+        assert_eq!(site.stop(machine), Some(0));
+    }
+    site.replace_in_machine_files(site.path("").to_str().unwrap(), "../");
+    let options = "--create --gzip --sparse --hole-detection=raw --sort=name --owner=0 --group=0 --numeric-owner";
+    site.tar(&release.join(ARCHIVE), &format!("{options} {STORED}"));
+}
+
+fn found() -> Site {
+    let mut site = Site::new();
+    site.network = RECORDED_NETWORK.to_owned();
+    site.run(1, &format!("init --data a1 b1 --same-disk {}", site.host(1))).succeeds();
+    site.start(1);
+    site.admin("settings set heartbeat_interval_ms=200ms delete_grace_ms=7d").succeeds();
+    site.join(2, &site.invite("storage"), "--data a2").succeeds();
+    site.start(2);
+    site.join(3, &site.invite("gateway"), &format!("--s3-listen {}", site.gateway_address())).succeeds();
+    site.start_gateway();
+    site.until_whole(1, 3);
+
+    site.admin(&format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
+    for line in [
+        "users set alice --buckets 5",
+        "groups add team alice",
+        "users add mallory --no-file",
+        "users remove mallory --yes",
+    ] {
+        site.admin(line).succeeds();
+    }
+    let key = site.admin("s3 key create --user alice --json").succeeds().stdout;
+    fs::write(site.path("access-key.json"), key).unwrap();
+    site
+}
+
+fn write_files(site: &Site, directory: &str) {
+    let path = |name: &str| site.path(directory).join(name);
+    fs::create_dir_all(path("a")).unwrap();
+    for (name, text) in [("a/größe", "linked"), ("empty", ""), ("deleted", "deleted"), ("replaced", "old")] {
+        fs::write(path(name), text).unwrap();
+    }
+    fs::write(path("large"), content(directory, LARGE_BYTES)).unwrap();
+    fs::write(path("moved"), content("first", 70_000)).unwrap();
+    File::create(path("sparse")).unwrap().write_all_at(b"end", 9 << 20).unwrap();
+    fs::hard_link(path("a/größe"), path("hard")).unwrap();
+    symlink("a/größe", path("symbolic")).unwrap();
+    for line in [
+        "put -r DIR DIR --chunk-size 64KiB",
+        "cp dfs:DIR/large dfs:DIR/copy",
+        "mv DIR/moved DIR/appended",
+        "rm DIR/deleted",
+        "grant DIR --group team --allow list,read",
+        "grant DIR --user alice --allow write",
+        "quota DIR --bytes 1GiB --files 1000",
+    ] {
+        site.admin(&line.replace("DIR", directory)).succeeds();
+    }
+    site.store("append", &format!("{directory}/appended"), b"second");
+    site.store("put --overwrite", &format!("{directory}/replaced"), b"new");
+}
+
+fn write_objects(site: &Site) {
+    site.s3("PUT", "/bucket/object").body("two").send().succeeds();
+    site.s3("DELETE", "/bucket/object").send().succeeds();
+    let start = site
+        .s3("POST", "/bucket/parts?uploads")
+        .header("x-amz-meta-colour", "blue")
+        .header("x-amz-tagging", "shape=round")
+        .header("x-amz-object-lock-legal-hold", "ON");
+    let upload = format!("/bucket/parts?uploadId={}", start.send().succeeds().value("UploadId"));
+    let stored = site.s3("PUT", &format!("{upload}&partNumber=1")).body("part").send().succeeds();
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", stored.header("etag").unwrap());
+    let body = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    site.s3("POST", &upload).body(body).send().succeeds();
+}

@@ -14,6 +14,7 @@ pub mod interrupt;
 pub mod location;
 pub mod many_files;
 pub mod name_argument;
+pub mod node_environment;
 pub mod operands;
 pub mod own_client_file;
 pub mod remote_path;

@@ -5,6 +5,7 @@ pub mod keyboard;
 pub mod leaderless;
 pub mod logging;
 pub mod moment;
+pub mod node_list;
 pub mod node_report;
 pub mod output;
 pub mod progress;

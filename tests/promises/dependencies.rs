@@ -130,6 +130,7 @@ fn folders_do_not_use_the_folders_above_them() {
         ("actors/src/metadata", &["storage"]),
         ("actors/src/storage", &["metadata"]),
         ("cli/src/local", &["verb", "lab"]),
+        ("cli/src/machine", &["verb", "lab"]),
         ("cli/src/view", &["verb"]),
     ] {
         others.iter().for_each(|other| assert_absent(&root.join(folder), &format!("crate::{other}::")));

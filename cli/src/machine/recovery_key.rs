@@ -2,16 +2,12 @@
 
 use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
-use crate::command::build;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::local_file;
-use crate::verb::node::run::unusable;
 use dfs_client::{Client, ClientError, ClientSettings};
 use dfs_core::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
-use dfs_nodes::settings::{MetricsListen, NodeSettings};
-use dfs_nodes::{Environment, Node};
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, describe};
 use dfs_transport::identity::{Identity, IdentityPart};
@@ -99,18 +95,4 @@ fn foreign() -> Failure {
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failure, error)
-}
-
-/// Runs a metadata node in this process while `work` runs. That is how `init` and `meta recover` give it its first entries.
-pub async fn with_node<T>(
-    mut settings: NodeSettings,
-    work: impl AsyncFnOnce(&Node) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    settings.metrics_listen = MetricsListen::Off;
-    let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
-    let scope = environment.world.scope.clone();
-    let node = dfs_nodes::start(settings, environment).await.map_err(failed)?;
-    let outcome = work(&node).await;
-    scope.enter(node.stop()).await;
-    outcome
 }

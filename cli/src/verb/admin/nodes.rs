@@ -9,6 +9,7 @@ use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::leaderless::{self, Leaderless};
 use crate::view::moment::span_ms;
+use crate::view::node_list;
 use crate::view::output::show;
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
@@ -150,7 +151,7 @@ fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     metadata.chain(storage).for_each(|(build, name)| builds.entry(build).or_default().push(name));
     let mut table = Table::new(["VERSION", "NODES"]);
     for (build, names) in builds.iter().rev() {
-        let names = if builds.len() == 1 { "all".to_owned() } else { super::upgrade::names(names) };
+        let names = if builds.len() == 1 { "all".to_owned() } else { node_list::names(names) };
         table.row([&or_unknown(*build), &names]);
     }
     table.to_string()

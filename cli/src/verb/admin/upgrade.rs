@@ -5,6 +5,7 @@ use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
+use crate::view::node_list::names;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
@@ -33,9 +34,6 @@ Examples:
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
 It first takes a snapshot and a backup of the metadata. Afterwards, nodes of the earlier release no longer start; its clients keep working.";
-
-/// Maximum number of nodes that a list names.
-const NAMES_MAX: usize = 4;
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -124,10 +122,4 @@ fn screen(status: &UpgradeStatus) -> String {
         (Some(next), lacking) => format!("Level {next} needs the new release on {}.", names(&lacking)),
     };
     format!("{table}\nThe cluster has format level {}.\n{advice}\n", status.level)
-}
-
-/// Lists the first few nodes, and counts the others.
-pub fn names(nodes: &[NodeName]) -> String {
-    let listed = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
-    if nodes.len() > NAMES_MAX { format!("{listed} and {} more", nodes.len() - NAMES_MAX) } else { listed }
 }

@@ -5,13 +5,14 @@
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::node_environment::with_node;
 use crate::command::own_client_file::{self, OwnFileArgs};
 use crate::command::runtime;
 use crate::local::local_file;
 use crate::machine::directory::{HOST, INITIALISING, MachineArgs, MachineDirectory};
 use crate::machine::enrolment::{self, Enrolment, HostArgs};
 use crate::machine::file::{MachineFile, MachineNode};
-use crate::machine::recovery_key::{RecoveryKey, with_node};
+use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::access::principal_name;
 use crate::view::output::note;
 use clap::Args;

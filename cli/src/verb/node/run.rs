@@ -14,7 +14,6 @@ use crate::machine::disk;
 use crate::view::logging;
 use clap::Args;
 use daemon::Initialisation;
-pub use daemon::unusable;
 use dfs_core::id::Role;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_nodes::InitialiseCluster;

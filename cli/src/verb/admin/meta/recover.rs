@@ -1,19 +1,19 @@
 //! `meta recover`: makes one metadata node the first of a recovered cluster.
 
-use crate::command::build;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::node_environment::{self, with_node};
 use crate::command::runtime;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk;
-use crate::machine::recovery_key::{RecoveryKey, with_node};
-use crate::verb::node::run::{load_settings, unusable};
+use crate::machine::recovery_key::RecoveryKey;
+use crate::verb::node::run::load_settings;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
 use dfs_core::id::{NodeName, Role};
-use dfs_nodes::settings::{MetricsListen, NodeSettings};
-use dfs_nodes::{Environment, RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
+use dfs_nodes::settings::NodeSettings;
+use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
 use std::path::PathBuf;
@@ -72,12 +72,11 @@ impl RecoverArgs {
         let lost = self.lost.iter().map(|node| node.id).collect();
         let machine = self.config.is_none().then(|| self.machine.open()).transpose()?;
         runtime::run(async |world| {
-            let mut settings = match &machine {
+            let settings = match &machine {
                 Some(directory) => self.machine_settings(&world, directory, root.as_ref())?,
                 None => load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?,
             };
-            settings.metrics_listen = MetricsListen::Off;
-            let environment = Environment::production(&settings, build::current()).map_err(unusable)?;
+            let environment = node_environment::open_without_metrics(&settings)?;
             let scope = environment.world.scope.clone();
             let cluster = machine.as_ref().map(MachineDirectory::read).transpose()?.map(|file| file.cluster);
             let recovered = dfs_nodes::recover(&settings, environment, source, lost, cluster).await;

@@ -1,10 +1,10 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
 use super::watchdog;
-use crate::command::build;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
+use crate::command::node_environment;
 use crate::command::runtime::{THREADS_MAX, block_on_with};
 use crate::lab::launcher::follow_faults;
 use crate::machine::disk;
@@ -13,7 +13,7 @@ use dfs_core::id::Role;
 use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_nodes::fault::FaultSwitch;
 use dfs_nodes::settings::NodeSettings;
-use dfs_nodes::{Environment, EnvironmentError, InitialiseCluster, InitialiseError, Node, StartError};
+use dfs_nodes::{InitialiseCluster, InitialiseError, Node, StartError};
 use dfs_transport::world::Scope;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ pub fn run(
     let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
     let work = async move {
         let mut interrupt = Interrupt::listen()?;
-        let mut environment = Environment::production(&settings, build::current()).map_err(unusable)?;
+        let mut environment = node_environment::open(&settings)?;
         let scope = environment.world.scope.clone();
         let _faults =
             fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
@@ -128,14 +128,4 @@ async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Fail
         }
         return std::future::pending().await;
     }
-}
-
-/// Converts the error of creating the environment of a node.
-pub fn unusable(error: EnvironmentError) -> Failure {
-    let exit = match &error {
-        EnvironmentError::Settings(_) => Exit::Usage,
-        EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => Exit::LocalFile,
-        EnvironmentError::Metrics { .. } => Exit::Failure,
-    };
-    Failure::new(exit, error)
 }

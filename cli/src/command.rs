@@ -17,5 +17,6 @@ pub mod name_argument;
 pub mod node_environment;
 pub mod operands;
 pub mod own_client_file;
+pub mod pasted_invitation;
 pub mod remote_path;
 pub mod runtime;

@@ -20,6 +20,7 @@ mod view;
 use command::command_line::CommandLine;
 use command::exit::Exit;
 use command::failure::Failure;
+use command::pasted_invitation;
 use local::local_file;
 use local::standard_stream::StandardOutput;
 use std::io::Write;
@@ -50,7 +51,7 @@ fn run() -> Exit {
     match run_command() {
         Ok(()) => Exit::Done,
         Err(failure) => {
-            let _ = write!(std::io::stderr(), "{failure}");
+            let _ = write!(std::io::stderr(), "{}", pasted_invitation::hide(&failure.to_string()));
             failure.exit
         }
     }
@@ -60,10 +61,14 @@ fn run_command() -> Result<(), Failure> {
     if verb::completions::answer_shell()? {
         return Ok(());
     }
-    match verb::file::mount::fstab::arguments().and_then(CommandLine::from_arguments) {
+    match verb::file::mount::fstab::arguments()
+        .map(pasted_invitation::join_pieces)
+        .and_then(CommandLine::from_arguments)
+    {
         Ok(command_line) => command_line.verb.run(),
         Err(error) if error.use_stderr() => {
-            let _ = error.print();
+            let (text, hidden) = (error.to_string(), pasted_invitation::hide(&error.to_string()));
+            let _ = if hidden == text { error.print() } else { write!(std::io::stderr(), "{hidden}") };
             Err(Failure::new(Exit::Usage, ""))
         }
         // Clap also returns the output of --help and --version as an error.

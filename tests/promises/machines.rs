@@ -1,11 +1,12 @@
 //! Tests clusters that machines and users join by invitation. Each machine is a directory and a loopback address.
 
 mod certificates;
+mod directories;
 mod disks;
 mod joining;
 mod releases;
 
-use crate::cluster::{ClusterPermit, CommandResult, bytes, executable, finish, signal, wait_until};
+use crate::cluster::{ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -14,7 +15,6 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// Some machines, numbered from 1. Commands run in one directory, which is also the home of the administrator.
@@ -124,7 +124,7 @@ impl Site {
     pub fn stop(&self, machine: u8) -> Option<i32> {
         let service = self.services.borrow_mut().remove(&machine).unwrap();
         signal(&service, Signal::TERM);
-        finish(service, Duration::from_secs(80)).status.code()
+        finish(service, TIMEOUT).status.code()
     }
 
     pub fn log(&self, machine: u8) -> String {

@@ -150,7 +150,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::TooManyRevocations) => "create a new authority, and issue all certificates again",
         ClientError::Refused(Refusal::Overloaded) => "try again later",
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
-        ClientError::Refused(Refusal::NodeSilent) => "start it with --join, and check its address and certificate",
+        ClientError::Refused(Refusal::NodeSilent) => {
+            "start it (without the service: with --join), and check its address and certificate"
+        }
         ClientError::Refused(Refusal::MajorityNeeded { .. }) => "start the other metadata nodes first",
         ClientError::Refused(Refusal::OutcomeUnknown) => {
             "the command was suspended or idle for too long; look at the current state before you run it again"

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 pub const DEFAULT: &str = "/var/lib/dfs";
 /// The user that the packages create.
 const SERVICE_USER: &str = "dfs";
-const FILE: &str = "machine.toml";
+pub const FILE: &str = "machine.toml";
 /// The name of the key and the certificate of the host.
 pub const HOST: &str = "host";
 /// Exists while `init` has not finished.
@@ -85,7 +85,7 @@ fn not_joined(path: &Path) -> Failure {
         Exit::NotFound,
         format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
     )
-    .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`")
+    .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is lost, each data disk has a copy")
 }
 
 #[derive(Clone, Debug)]

@@ -1,110 +1,176 @@
 //! Checks and prepares the directories for new nodes.
 //!
-//! A prepared directory has the file `NEW`. It permits its node to start without data, so an empty mount point is never taken for a new disk.
-//! The node renames it to `NODE` when the cluster has accepted it.
+//! The user of the service can change `machine.toml`. So root gives that user only a directory that root has named: a [`NamedPath`].
 
+use super::label::{self, DiskLabel};
 use super::privileges::{Privileges, user_name};
+use super::space::DiskSpace;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::local_file;
-use dfs_core::id::{ClusterId, NodeName};
+use clap::Args;
+use dfs_core::unit::ByteCount;
 use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-const NEW: &str = "NEW";
-const LABEL: &str = "NODE";
 /// What a directory without data may contain. The last is left by an interrupted write of the one before.
-const IGNORED: [&str; 3] = ["lost+found", NEW, "NEW.new"];
+const IGNORED: [&str; 3] = ["lost+found", label::NEW, "NEW.new"];
+/// Chunks and backups are not encrypted, so only the service may enter a data directory.
+const MODE: u32 = 0o700;
 
-/// Returns true if a node may start in this directory without data.
-pub fn is_new(directory: &Path) -> bool {
-    directory.join(NEW).exists()
-}
+/// A path from the command line.
+#[derive(Clone, Debug)]
+pub struct NamedPath(PathBuf);
 
-/// Returns true if a node has used this directory, or may begin to.
-pub fn is_labelled(directory: &Path) -> bool {
-    is_new(directory) || directory.join(LABEL).exists()
-}
-
-/// Ends the permission to start without data.
-pub fn settle(directory: &Path) -> io::Result<()> {
-    fs::rename(directory.join(NEW), directory.join(LABEL))?;
-    local_file::sync_directory(directory)
-}
-
-/// Returns the absolute path without links. The directory need not exist, but its parent must.
-pub fn resolve(path: &Path, privileges: Privileges) -> Result<PathBuf, Failure> {
-    let resolve = || match (path.canonicalize(), path.file_name()) {
-        (Err(cause), Some(name)) if cause.kind() == ErrorKind::NotFound && !path.is_symlink() => {
-            Ok(local_file::directory_of(path).canonicalize()?.join(name))
-        }
-        (found, _) => found,
-    };
-    let found = privileges.as_caller(|| resolve().map_err(|cause| Failure::local_file("find", path, &cause)))?;
-    match found.to_str() {
-        Some(_) => Ok(found),
-        None => Err(Failure::new(Exit::Usage, format_args!("the path {} is not valid UTF-8", found.display()))),
+impl From<OsString> for NamedPath {
+    fn from(argument: OsString) -> NamedPath {
+        NamedPath(argument.into())
     }
 }
 
-/// Checks that the service could use a [resolved](resolve) directory, and that it has no data. Changes nothing.
-pub fn check_empty(path: &Path, privileges: Privileges) -> Result<(), Failure> {
-    let (shown, service) = (path.display(), user_name(privileges.owner.user));
-    let parent = local_file::directory_of(path);
-    if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
-        return Err(Failure::new(
-            Exit::LocalFile,
-            format_args!("the user {service} cannot enter {}", parent.display()),
-        )
-        .hint("choose another directory, or let that user pass those above it with chmod o+x"));
+impl NamedPath {
+    pub fn path(&self) -> &Path {
+        &self.0
     }
-    privileges.as_caller(|| {
-        let writable = |path: &Path| {
-            accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS)
-                .map_err(|cause| Failure::local_file("write to", path, &cause.into()))
+}
+
+/// The option of all commands that take a new disk.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct DiskArgs {
+    /// Accept several directories on one disk, for a trial
+    #[arg(long)]
+    pub same_disk: bool,
+}
+
+/// A directory for a node, with the privileges that may be used on it. It need not exist, but its parent does.
+#[derive(Clone, Debug)]
+pub struct NewDirectory {
+    /// Absolute, and without links.
+    path: PathBuf,
+    privileges: Privileges,
+}
+
+impl NewDirectory {
+    /// Finds a directory that the caller has named, with the privileges of the caller.
+    pub fn named(path: &NamedPath, privileges: Privileges) -> Result<NewDirectory, Failure> {
+        NewDirectory::resolve(path.path(), privileges)
+    }
+
+    /// Finds any other directory, with the privileges of the service.
+    pub fn of_service(path: &Path, privileges: Privileges) -> Result<NewDirectory, Failure> {
+        NewDirectory::resolve(path, privileges.of_owner())
+    }
+
+    fn resolve(path: &Path, privileges: Privileges) -> Result<NewDirectory, Failure> {
+        let resolve = || match (path.canonicalize(), path.file_name()) {
+            (Err(cause), Some(name))
+                if cause.kind() == ErrorKind::NotFound && !path.with_file_name(name).is_symlink() =>
+            {
+                Ok(local_file::directory_of(path).canonicalize()?.join(name))
+            }
+            (found, _) => found,
         };
-        let Ok(found) = path.metadata() else { return writable(parent) };
-        // Root owns the top directory of a new file system.
-        if found.uid() != privileges.owner.user && !(found.uid() == 0 && privileges.is_root()) {
+        let path = privileges.as_caller(|| resolve().map_err(|cause| Failure::local_file("find", path, &cause)))?;
+        match path.to_str() {
+            Some(_) => Ok(NewDirectory { path, privileges }),
+            None => Err(Failure::new(Exit::Usage, format_args!("the path {} is not valid UTF-8", path.display()))),
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Checks that the service could use the directory, and that it has no data. Changes nothing.
+    pub fn check_empty(&self) -> Result<(), Failure> {
+        let (path, privileges) = (self.path(), self.privileges);
+        let (shown, service) = (path.display(), user_name(privileges.owner.user));
+        let parent = local_file::directory_of(path);
+        if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
             return Err(Failure::new(
                 Exit::LocalFile,
-                format_args!("{shown} belongs to the user {}", user_name(found.uid())),
+                format_args!("the user {service} cannot enter {}", parent.display()),
             )
-            .hint(format_args!("choose another directory, or run: chown {service} {shown}")));
+            .hint("choose another directory, or let that user pass those above it with chmod o+x"));
         }
-        let names = fs::read_dir(path).map_err(|cause| Failure::local_file("read", path, &cause))?.flatten();
-        let Some(other) = names.map(|entry| entry.file_name()).find(|name| IGNORED.iter().all(|known| name != known))
-        else {
-            return writable(path);
-        };
-        let content = fs::read_to_string(path.join(LABEL))
-            .map_or_else(|_| other.display().to_string(), |label| format!("the data of {}", label.trim()));
-        Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
-            .hint("choose an empty directory; nothing was deleted"))
-    })
-}
+        privileges.as_caller(|| {
+            let writable = |path: &Path| {
+                accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS)
+                    .map_err(|cause| Failure::local_file("write to", path, &cause.into()))
+            };
+            let Ok(found) = path.metadata() else { return writable(parent) };
+            // Root owns the top directory of a new file system.
+            if found.uid() != privileges.owner.user && !(found.uid() == 0 && privileges.is_root()) {
+                return Err(Failure::new(
+                    Exit::LocalFile,
+                    format_args!("{shown} belongs to the user {}", user_name(found.uid())),
+                )
+                .hint(format_args!("choose another directory, or run: chown {service} {shown}")));
+            }
+            let names = fs::read_dir(path).map_err(|cause| Failure::local_file("read", path, &cause))?.flatten();
+            let Some(other) =
+                names.map(|entry| entry.file_name()).find(|name| IGNORED.iter().all(|known| name != known))
+            else {
+                return writable(path);
+            };
+            let content = DiskLabel::read(path)
+                .ok()
+                .flatten()
+                .map_or_else(|| other.display().to_string(), |label| format!("the data of {label}"));
+            Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
+                .hint("choose an empty directory; nothing was deleted"))
+        })
+    }
 
-/// Fails if a new directory is inside another one, or on the same disk unless that `is_allowed`. Copies on one disk are lost together.
-pub fn check_apart(new: &[PathBuf], present: &[PathBuf], is_allowed: bool) -> Result<(), Failure> {
-    for (place, one) in new.iter().enumerate() {
-        for other in new[..place].iter().chain(present) {
-            let both = format!("{} and {}", other.display(), one.display());
-            if one.starts_with(other) || other.starts_with(one) {
+    /// Checks the file system as [`DiskSpace::check`] does.
+    pub fn check_space(&self, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
+        let existing = if self.path.exists() { self.path() } else { local_file::directory_of(&self.path) };
+        let space = DiskSpace::of(existing).map_err(|cause| Failure::local_file("read", existing, &cause))?;
+        space.check(&self.path, reserve)
+    }
+
+    /// Fails if the directory is inside another one, or on the same disk unless that is allowed. Copies on one disk are lost together.
+    pub fn check_apart(&self, new: &[NewDirectory], present: &[PathBuf], allowed: DiskArgs) -> Result<(), Failure> {
+        let new = new.iter().map(|other| (&other.path, true));
+        for (other, is_new) in new.chain(present.iter().map(|other| (other, false))) {
+            let both = format!("{} and {}", other.display(), self.path.display());
+            if self.path.starts_with(other) || other.starts_with(&self.path) {
                 return Err(Failure::new(Exit::Usage, format_args!("{both} overlap")).hint("give each disk once"));
             }
             // A directory without a label is the mount point of a disk that is missing.
-            let is_there = new.contains(other) || is_labelled(other);
-            if !is_allowed && is_there && !disks_of(one).is_disjoint(&disks_of(other)) {
+            if !allowed.same_disk
+                && !disks_of(&self.path).is_disjoint(&disks_of(other))
+                && (is_new || label::exists(other))
+            {
                 return Err(Failure::new(Exit::Usage, format_args!("{both} are on the same disk"))
                     .hint("check that the disks are mounted; for a trial, add --same-disk"));
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Gives a checked directory to the service, and lets the node of the `label` start in it.
+    pub fn prepare(&self, label: DiskLabel) -> Result<(), Failure> {
+        let (path, owner) = (self.path(), self.privileges.owner);
+        let give = || {
+            match DirBuilder::new().mode(MODE).create(path) {
+                Err(cause) if cause.kind() != ErrorKind::AlreadyExists => return Err(cause),
+                _ => local_file::sync_directory(local_file::directory_of(path))?,
+            }
+            let directory = local_file::to_read(local_file::Links::Refused).open(path)?;
+            if directory.metadata()?.uid() != owner.user {
+                fchown(&directory, Some(owner.user), Some(owner.group))?;
+            }
+            directory.set_permissions(Permissions::from_mode(MODE))
+        };
+        self.privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", path, &cause)))?;
+        label.write_new(path)
+    }
 }
 
 /// Returns the whole disks below a directory or its parent. A file system without a block device counts as a disk.
@@ -124,32 +190,6 @@ fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
     let below = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
     let below: BTreeSet<PathBuf> = below.flat_map(|entry| whole_disks(&entry.path())).collect();
     if below.is_empty() { [device].into() } else { below }
-}
-
-/// Gives a checked directory to the service, and lets `node` start in it.
-pub fn prepare(path: &Path, privileges: Privileges, node: NodeName, cluster: ClusterId) -> Result<(), Failure> {
-    let give = || {
-        match DirBuilder::new().mode(0o700).create(path) {
-            Err(cause) if cause.kind() != ErrorKind::AlreadyExists => return Err(cause),
-            _ => local_file::sync_directory(local_file::directory_of(path))?,
-        }
-        let directory = local_file::to_read(local_file::Links::Refused).open(path)?;
-        match directory.metadata()?.uid() == privileges.owner.user {
-            true => Ok(()),
-            false => fchown(&directory, Some(privileges.owner.user), Some(privileges.owner.group)),
-        }
-    };
-    privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", path, &cause)))?;
-    write_label(&path.join(NEW), node, cluster)
-}
-
-/// Labels a directory that has got the data of `node` in another way.
-pub fn label(path: &Path, node: NodeName, cluster: ClusterId) -> Result<(), Failure> {
-    write_label(&path.join(LABEL), node, cluster)
-}
-
-fn write_label(file: &Path, node: NodeName, cluster: ClusterId) -> Result<(), Failure> {
-    local_file::replace(file, format!("{node} of the cluster {cluster}\n").as_bytes(), 0o644)
 }
 
 #[cfg(test)]

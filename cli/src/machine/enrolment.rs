@@ -4,8 +4,9 @@
 //! the same numbers without using up its invitation.
 
 use super::directory::{HOST, MachineDirectory};
-use super::file::{MachineFile, MachineNode, RoleTables};
-use super::{disk, network};
+use super::disk::{DiskArgs, NamedPath, NewDirectory};
+use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
+use super::network;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::view::output::note;
@@ -15,6 +16,7 @@ use dfs_core::id::{ClusterId, Role};
 use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
+use dfs_core::unit::ByteCount;
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
@@ -42,6 +44,19 @@ pub struct HostArgs {
     /// Rack of this machine in its zone
     #[arg(long, value_name = "NAME", value_parser = domain_name)]
     rack: Option<String>,
+    /// Space to keep free on each disk [default: 1GiB or 5 %, whichever is more]
+    #[arg(long, value_name = "SIZE")]
+    reserve_bytes: Option<ByteCount>,
+}
+
+/// The options that skip checks of the nodes that a machine adds to a running cluster.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    pub disks: DiskArgs,
+    /// Continue although the metadata leader cannot reach the new ports
+    #[arg(long)]
+    no_port_check: bool,
 }
 
 pub fn domain_name(text: &str) -> Result<String, &'static str> {
@@ -66,6 +81,7 @@ impl HostArgs {
             None => network::own_address(peer).await?,
         };
         let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
+        let reserve = self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
         Ok(MachineFile {
             cluster,
             id: 0,
@@ -77,7 +93,7 @@ impl HostArgs {
             port: self.port.unwrap_or(network::PORT_DEFAULT),
             metadata,
             nodes: Vec::new(),
-            settings: RoleTables::default(),
+            settings: RoleTables { storage: reserve.into_iter().collect(), ..RoleTables::default() },
         })
     }
 
@@ -89,6 +105,7 @@ impl HostArgs {
             ("--name", self.name.as_ref().is_some_and(|name| !file.name.starts_with(name))),
             ("--zone", self.zone.as_ref().is_some_and(|zone| *zone != file.zone)),
             ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
+            ("--reserve-bytes", self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve())),
         ];
         let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
         Err(Failure::new(Exit::Usage, format_args!("this machine has joined with another {option}"))
@@ -102,7 +119,7 @@ struct NewNode {
     role: Role,
     port: u16,
     /// The directory of a storage node.
-    disk: Option<PathBuf>,
+    disk: Option<NewDirectory>,
 }
 
 /// The nodes that a command adds to a machine. Nothing is changed before [`Enrolment::complete`].
@@ -110,11 +127,13 @@ pub struct Enrolment<'d> {
     directory: &'d MachineDirectory,
     pub file: MachineFile,
     nodes: Vec<NewNode>,
+    /// Printed when the nodes were added.
+    warnings: Vec<String>,
 }
 
 impl<'d> Enrolment<'d> {
     pub fn new(directory: &'d MachineDirectory, file: MachineFile) -> Enrolment<'d> {
-        Enrolment { directory, file, nodes: Vec::new() }
+        Enrolment { directory, file, nodes: Vec::new(), warnings: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -127,20 +146,23 @@ impl<'d> Enrolment<'d> {
     }
 
     /// Adds a storage node for each of these directories that has none yet.
-    pub fn add_disks(&mut self, paths: &[PathBuf], may_share_disk: bool) -> Result<(), Failure> {
+    pub fn add_disks(&mut self, paths: &[NamedPath], allowed: DiskArgs) -> Result<(), Failure> {
         let privileges = self.directory.privileges;
         let present: Vec<PathBuf> =
             self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
-        let mut new = paths.iter().map(|path| disk::resolve(path, privileges)).collect::<Result<Vec<_>, _>>()?;
-        new.retain(|path| !present.contains(path));
+        let mut new = paths.iter().map(|path| NewDirectory::named(path, privileges)).collect::<Result<Vec<_>, _>>()?;
+        new.retain(|disk| present.iter().all(|path| path != disk.path()));
         if new.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
                 Exit::Usage,
                 format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
             ));
         }
-        new.iter().try_for_each(|path| disk::check_empty(path, privileges))?;
-        disk::check_apart(&new, &present, may_share_disk)?;
+        for (place, disk) in new.iter().enumerate() {
+            disk.check_empty()?;
+            disk.check_apart(&new[..place], &present, allowed)?;
+            self.warnings.extend(disk.check_space(self.file.reserve())?);
+        }
         let taken: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
         let free = (self.file.port + 1..=u16::MAX).filter(|port| !taken.contains(port));
         self.nodes.extend(new.into_iter().zip(free).map(|(disk, port)| NewNode {
@@ -163,8 +185,12 @@ impl<'d> Enrolment<'d> {
         Ok(())
     }
 
-    /// Checks that the metadata leader can reach the ports.
-    pub async fn check_open(&self, client: &Client) -> Result<(), Failure> {
+    /// Checks that the ports are free, and that the metadata leader can reach them.
+    pub async fn check_ports(&self, client: &Client, checks: CheckArgs) -> Result<(), Failure> {
+        self.check_free().await?;
+        if checks.no_port_check {
+            return Ok(());
+        }
         let closed = network::closed_ports(client, &self.file, &self.udp_ports()).await?;
         if closed.is_empty() {
             return Ok(());
@@ -206,7 +232,7 @@ impl<'d> Enrolment<'d> {
             keys.push((node.role, self.key(world, name.clone(), &mut drawn)?));
             pending.push(name);
         }
-        let Enrolment { directory, mut file, nodes } = self;
+        let Enrolment { directory, mut file, nodes, warnings } = self;
         let joined = client.joining().join(host_key, &file.name, &keys).await.inspect_err(|error| {
             // After any other error, the cluster may have the keys.
             if matches!(error, ClientError::Refused(Refusal::Join(_))) {
@@ -224,15 +250,24 @@ impl<'d> Enrolment<'d> {
             let name = holder.node().filter(|name| name.role == node.role).ok_or_else(invalid)?;
             directory.write_key(name, key)?;
             directory.write_certificate(name, chain)?;
-            let data = node.disk.or_else(|| (node.role == Role::Metadata).then(|| name.to_string().into()));
+            let (data, disk) = match node.disk {
+                Some(disk) => Some((disk.path().to_owned(), disk)),
+                None if node.role == Role::Metadata => {
+                    let disk = NewDirectory::of_service(&directory.path(name.to_string()), directory.privileges)?;
+                    Some((name.to_string().into(), disk))
+                }
+                None => None,
+            }
+            .unzip();
             let node = MachineNode { name, port: node.port, data, replacements: 0 };
-            if let Some(path) = directory.data_of(&node) {
-                disk::prepare(&path, directory.privileges, name, file.cluster)?;
+            if let Some(disk) = disk {
+                disk.prepare(file.label_of(&node))?;
             }
             file.nodes.push(node);
         }
         directory.write(&file)?;
         pending.iter().try_for_each(|name| directory.remove_identity(name))?;
+        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         Ok(file)
     }
 }

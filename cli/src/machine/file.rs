@@ -1,12 +1,16 @@
 //! `machine.toml`: which nodes a machine runs. It has no secret, and with the recovery key it is enough to restore the machine's directory.
 
+use super::label::DiskLabel;
 use dfs_core::id::{ClusterId, NodeName, Role};
+use dfs_core::unit::ByteCount;
 use dfs_core::wire::NodeAddress;
 use dfs_transport::address::HostAddress;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+/// The setting for the space that a storage node keeps free.
+pub const RESERVE: &str = "reserve_bytes";
 /// The first lines of the file.
 pub const HEADING: &str = "\
 # What `dfs-cli serve` runs on this machine. `dfs-cli disks` changes the nodes.
@@ -77,6 +81,17 @@ impl MachineFile {
         (self.address, node.port).into()
     }
 
+    /// Returns the label that the data directory of a node must have.
+    pub fn label_of(&self, node: &MachineNode) -> DiskLabel {
+        DiskLabel { node: node.name, cluster: self.cluster }
+    }
+
+    /// Returns the space that the storage nodes keep free, if it is set and valid.
+    pub fn reserve(&self) -> Option<ByteCount> {
+        let value = self.settings.storage.get(RESERVE)?;
+        value.as_str().map_or_else(|| value.to_string(), str::to_owned).trim().parse().ok()
+    }
+
     /// Replaces the IP addresses of metadata nodes by these. Host names stay.
     pub fn set_members(&mut self, members: &[NodeAddress]) {
         self.metadata.retain(|address| matches!(address, HostAddress::Name { .. }));
@@ -110,6 +125,12 @@ impl MachineFile {
             _ => &self.settings.gateway,
         };
         table.extend(own.clone());
+        // The nodes of a role cannot share a port. A gateway needs its own TCP port for S3.
+        if let Some(metrics) = table.get_mut("metrics_listen").filter(|_| node.name.role != Role::Gateway)
+            && let Some(address) = metrics.as_str().and_then(|text| text.parse().ok())
+        {
+            *metrics = SocketAddr::new(address, node.port).to_string().into();
+        }
         table
     }
 }
@@ -119,7 +140,7 @@ fn is_zero(number: &u32) -> bool {
 }
 
 /// For `#[serde(with)]`: a value in its text form.
-mod text {
+pub(super) mod text {
     use serde::{Deserialize, Deserializer, Serializer, de};
     use std::fmt::Display;
     use std::str::FromStr;
@@ -136,7 +157,7 @@ mod text {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsFile, Sources};
+    use dfs_nodes::settings::{GatewaySettings, MetricsListen, NodeSettings, SettingsFile, Sources};
     use std::path::Path;
 
     #[test]
@@ -155,6 +176,7 @@ mod tests {
             }
             let settings = NodeSettings::load(node.name.role, &sources).unwrap();
             assert_eq!((settings.name(), settings.advertise), (node.name, Some(file.address_of(node))));
+            assert_eq!(settings.metrics_listen, MetricsListen::At(file.address_of(node)));
             assert_eq!(settings.data, Path::new("/m").join(node.data.as_ref().unwrap()));
             assert_eq!(settings.location.to_string(), if node.name.role == Role::Storage { "east/oak" } else { "" });
         }

@@ -5,6 +5,7 @@ use crate::command::exit::Exit;
 use crate::command::failure::{Failure, plain};
 use dfs_client::Client;
 use dfs_core::id::Role;
+use dfs_core::limit::JOINED_NODES_MAX;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -64,8 +65,12 @@ pub async fn closed_ports(client: &Client, file: &MachineFile, ports: &[(Role, u
     }
     let end = Instant::now() + PROBE_TIME;
     loop {
-        let targets = closed.iter().map(|(role, port, _)| (*role, SocketAddr::new(file.address, *port))).collect();
-        let mut responded = client.joining().probe(targets).await?.responded.into_iter();
+        let mut responded = Vec::new();
+        for batch in closed.chunks(JOINED_NODES_MAX) {
+            let targets = batch.iter().map(|(role, port, _)| (*role, SocketAddr::new(file.address, *port))).collect();
+            responded.extend(client.joining().probe(targets).await?.responded);
+        }
+        let mut responded = responded.into_iter();
         closed.retain(|(.., socket)| {
             let has_responded = responded.next() == Some(true);
             !has_responded && socket.as_ref().is_none_or(|socket| socket.try_recv(&mut [0; 1]).is_err())

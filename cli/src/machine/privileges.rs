@@ -52,7 +52,7 @@ impl Privileges {
     }
 
     /// Returns privileges without those of the caller, for a path that the owner could have chosen.
-    pub fn of_owner(self) -> Privileges {
+    pub(super) fn of_owner(self) -> Privileges {
         Privileges { caller: self.owner, ..self }
     }
 

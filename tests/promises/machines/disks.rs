@@ -2,6 +2,7 @@
 
 use super::Site;
 use crate::cluster::{TIMEOUT, wait_until};
+use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -43,19 +44,90 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     site.start(1);
     site.until_state("storage-4", "dead");
     site.check(1);
-    assert!(
-        site.log(1)
-            .contains("check that its disk is mounted; if it was replaced, run `dfs-cli disks replace storage-4`")
-    );
+    let advice = format!("is mounted; if it was replaced, run `dfs-cli disks replace {}`", site.path("d").display());
+    assert!(site.log(1).contains(&advice));
     assert_eq!(fs::read_dir(site.path("d")).unwrap().count(), 0, "nothing is written to the mount point");
-    let doctor = site.run(1, "doctor").fails(1, "found 1 problem").stdout;
+    let doctor = site.run(1, "doctor").fails(1, "found 2 problems").stdout;
+    assert!(doctor.contains("storage-4: dead"), "{doctor}");
     assert!(
         doctor.contains("/d does not have the data of its node") && doctor.contains("the leader reaches all UDP ports"),
         "{doctor}"
     );
     fs::rename(site.path("unmounted"), site.path("d")).unwrap();
     site.until_whole(1, 4);
-    site.run(1, "doctor").succeeds();
+    wait_until("doctor finds no problem", || site.run(1, "doctor").code == 0);
+}
+
+#[test]
+fn swapped_disks_are_named_and_no_advice_gives_one_up() {
+    let site = Site::founded("a b");
+    site.until_whole(1, 2);
+    site.put(1);
+    let swap = || {
+        site.stop(1);
+        for (from, to) in [("a", "aside"), ("b", "a"), ("aside", "b")] {
+            fs::rename(site.path(from), site.path(to)).unwrap();
+        }
+        site.start(1);
+    };
+    swap();
+    wait_until("both nodes have ended", || {
+        [1, 2].iter().all(|node| site.log(1).contains(&format!("storage-{node} has ended")))
+    });
+    let (log, doctor) = (site.log(1), site.run(1, "doctor").fails(1, "problems").stdout);
+    assert!(
+        log.contains("/a: this is the disk of storage-2") && doctor.contains("/b has the disk of storage-1"),
+        "{doctor}"
+    );
+    assert!([log, doctor].iter().all(|text| !text.contains("disks replace") && !text.contains("--join")));
+    assert!(site.run(1, "disks list").succeeds().stdout.contains("of storage-2"));
+    for option in ["--force", "--keep-data"] {
+        site.run(1, &format!("disks replace a --same-disk {option}")).fails(4, "wipe and replace none");
+    }
+    swap();
+    site.until_whole(1, 2);
+    site.check(1);
+}
+
+#[test]
+fn a_disk_that_hangs_delays_no_command_for_long() {
+    let site = Site::founded("a b");
+    site.until_whole(1, 2);
+    let label = site.path("b/NODE");
+    wait_until("the disk is no longer new", || label.exists());
+    // Reading a pipe blocks like a disk that hangs, and needs no privileges.
+    fs::remove_file(&label).unwrap();
+    mkfifoat(CWD, &label, Mode::RUSR).unwrap();
+    let listed = site.run(1, "disks list").succeeds().stdout;
+    assert!(listed.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")), "{listed}");
+    assert!(site.run(1, "doctor").fails(1, "problem").stdout.contains("/b has not responded"));
+
+    kill_process(process(&site, 1, 2), Signal::STOP).unwrap();
+    assert_eq!(site.stop(1), Some(0));
+}
+
+#[test]
+fn a_node_takes_its_earlier_disk_back_with_its_data() {
+    let site = Site::founded("a");
+    site.until_whole(1, 1);
+    site.put(1);
+    let take_out = |place| {
+        wait_until("the disk is no longer new", || site.path("a/NODE").exists());
+        site.stop(1);
+        fs::rename(site.path("a"), site.path(place)).unwrap();
+    };
+    take_out("first");
+    site.run(1, "disks replace a --keep-data").fails(2, "has no chunks of storage-1");
+    site.run(1, "disks replace a --force").succeeds();
+    site.start(1);
+    take_out("second");
+    fs::rename(site.path("first"), site.path("a")).unwrap();
+    site.start(1);
+    wait_until("the disk is refused", || site.log(1).contains("had another disk before"));
+    site.run(1, "disks replace storage-1 --keep-data --force").succeeds();
+    site.until_whole(1, 1);
+    // The copies count again only after the node has compared its disk with the metadata, which takes minutes.
+    assert!(site.run(1, "disks list").succeeds().stdout.contains("1.4 MiB"));
 }
 
 #[test]

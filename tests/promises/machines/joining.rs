@@ -92,6 +92,11 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
     refused(&line, "--data a2 b2", 2, "on the same disk");
     refused(&line, "--data a2 a2", 2, "overlap");
     refused(&line, "--data no/such", 8, "cannot find");
+    std::os::unix::fs::symlink("nowhere", site.path("dangling")).unwrap();
+    refused(&line, "--data dangling", 8, "cannot find");
+    refused(&line, "--data dangling/", 8, "cannot find");
+    refused("", &format!("--data a2 {line}"), 2, "put it before --data");
+    refused(&line, "--data a2 --reserve-bytes 1000000GiB", 6, "is too small");
     #[allow(clippy::disallowed_methods, reason = "another program has the port")]
     let taken = UdpSocket::bind((site.address(2), 7002)).unwrap();
     refused(&line, "--data a2", 1, "cannot use UDP port 7002");
@@ -157,7 +162,8 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     alice("mkdir home/alice/photos").succeeds();
     assert!(alice("ls home/alice").succeeds().stdout.contains("photos"));
     alice("invite admin alice").fails(11, "role admin");
-    assert!(!alice("doctor").succeeds().stdout.contains("problem"));
+    let doctor = alice("doctor").succeeds().stdout;
+    assert!(!doctor.contains("problem") && doctor.contains("the storage nodes were not checked"), "{doctor}");
 
     let listed = site.admin("certs list").succeeds().stdout;
     let key = listed.lines().find(|line| line.starts_with("client alice")).unwrap().split_whitespace().nth(3).unwrap();
@@ -171,4 +177,32 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     site.admin("users remove alice --yes").succeeds();
     alice("ls home/alice").fails(11, "revoked");
     alice(&format!("join {spare}")).fails(6, "was removed");
+}
+
+#[test]
+fn an_invitation_in_pieces_works_and_no_error_repeats_one() {
+    let site = Site::founded("a1");
+    let line = site.invite("storage");
+    let (first, second) = line.split_at(line.len() / 2);
+    for wrong in [
+        format!("join {first} {}", &second[1..]),
+        format!("join {first} --{second}"),
+        format!("join {line} {line}"),
+        format!("join {line} --data {second}"),
+        format!("join --port={line}"),
+        format!("status --cluster {line}"),
+        line.clone(),
+    ] {
+        let result = site.run(2, &wrong);
+        assert!(result.code != 0 && !result.stderr.contains(&line[line.len() - 40..]), "{result:?}");
+    }
+    site.join(2, &format!("{first} {second}"), "--data a2").succeeds();
+}
+
+#[test]
+fn inviting_a_user_with_the_name_of_an_administrator_warns() {
+    let site = Site::founded("a1");
+    site.admin(&format!("join {} --client-file bob.toml", site.invite("admin bob"))).succeeds();
+    let warns = |line| site.admin(line).succeeds().stderr.contains("warning: an administrator is called");
+    assert_eq!(["invite user admin", "users add bob", "invite user alice"].map(warns), [true, true, false]);
 }

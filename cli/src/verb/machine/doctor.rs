@@ -1,6 +1,8 @@
 //! `doctor`: checks this machine and its way to the cluster. It changes nothing, and each finding comes with its fix.
 
 mod cluster;
+mod disk;
+mod nodes;
 mod system;
 
 use crate::command::connect::ClusterArgs;
@@ -8,10 +10,12 @@ use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::machine::directory::MachineArgs;
+use crate::machine::probe;
 use crate::view::output::{print, print_lines};
 use crate::view::table::count;
 use crate::view::terminal::{Stream, Tone};
 use clap::Args;
+use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Display;
@@ -25,6 +29,8 @@ Examples:
 
 On a machine of a cluster, run it as root. Elsewhere it checks the way to the cluster as a client. It exits with code 1 if it finds a problem; warnings do not count.";
 
+const SEE_LOG: &str = "see the log: journalctl -u dfs";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DoctorArgs {
@@ -34,6 +40,9 @@ pub struct DoctorArgs {
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
+    /// Test one disk for another process
+    #[arg(long, value_name = "REQUEST", hide = true)]
+    probe: Option<String>,
     #[command(flatten)]
     machine: MachineArgs,
     #[command(flatten)]
@@ -55,8 +64,8 @@ pub enum CheckResult {
 /// The result of one check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Finding {
-    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `disk`, `certificate`, `cluster`, `ports out`, `ports in`,
-    /// `mtu` or `clock`.
+    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `disk`, `certificate`, `cluster`, `nodes`, `ports out`,
+    /// `ports in`, `mtu` or `clock`.
     check: &'static str,
     /// How bad it is.
     result: CheckResult,
@@ -80,11 +89,7 @@ impl Finding {
     }
 
     fn failure(check: &'static str, failure: Failure) -> Finding {
-        Finding::problem(
-            check,
-            failure.message,
-            failure.hint.unwrap_or_else(|| "see the log: journalctl -u dfs".to_owned()),
-        )
+        Finding::problem(check, failure.message, failure.hint.unwrap_or_else(|| SEE_LOG.to_owned()))
     }
 
     fn lines(&self) -> String {
@@ -100,17 +105,22 @@ impl Finding {
 
 impl DoctorArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if let Some(request) = &self.probe {
+            return probe::respond(request);
+        }
         let is_machine =
             self.machine.dir.is_some() || self.cluster.choice.cluster.is_none() && self.machine.has_joined();
         let mut findings = Vec::from(system::check());
-        // These directories do not belong to the user of the service yet, so they come before the change to that user.
-        runtime::run(async |world| {
-            for path in &self.data {
-                findings.push(system::check_disk(&world, path, false).await);
-            }
-            Ok(())
-        })?;
         let machine = is_machine.then(|| self.machine.open()).transpose()?;
+        let reserve = machine.as_ref().and_then(|directory| directory.read().ok()?.reserve());
+        let check_new = || {
+            runtime::block_on(async {
+                Ok(join_all(self.data.iter().map(|path| disk::check(path, None, reserve))).await)
+            })
+        };
+        // These directories do not belong to the user of the service yet.
+        findings
+            .extend(machine.as_ref().map_or_else(check_new, |directory| directory.privileges.as_caller(check_new))?);
         runtime::run_interruptible(async |world| {
             match &machine {
                 Some(directory) => cluster::check_machine(&world, directory, &mut findings).await,

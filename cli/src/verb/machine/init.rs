@@ -10,6 +10,7 @@ use crate::command::own_client_file::{self, OwnFileArgs};
 use crate::command::runtime;
 use crate::local::local_file;
 use crate::machine::directory::{HOST, INITIALISING, MachineArgs, MachineDirectory};
+use crate::machine::disk::{DiskArgs, NamedPath};
 use crate::machine::enrolment::{self, Enrolment, HostArgs};
 use crate::machine::file::{MachineFile, MachineNode};
 use crate::machine::recovery_key::RecoveryKey;
@@ -44,10 +45,9 @@ const INVITATION_TIME: Duration = Duration::from_secs(60);
 pub struct InitArgs {
     /// One empty directory on each disk for file data
     #[arg(long, value_name = "DIR", num_args = 1.., required = true)]
-    data: Vec<PathBuf>,
-    /// Accept several directories on one disk, for a trial
-    #[arg(long)]
-    same_disk: bool,
+    data: Vec<NamedPath>,
+    #[command(flatten)]
+    disks: DiskArgs,
     #[command(flatten)]
     host: HostArgs,
     /// Where to write the root key of the cluster
@@ -81,7 +81,7 @@ impl InitArgs {
         let (root, client_file) = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
         let mut enrolment = Enrolment::new(directory, self.host.describe(ClusterId(0), Vec::new(), None).await?);
         enrolment.add(Role::Metadata, enrolment.file.port);
-        enrolment.add_disks(&self.data, self.same_disk)?;
+        enrolment.add_disks(&self.data, self.disks)?;
         enrolment.check_free().await?;
 
         local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;

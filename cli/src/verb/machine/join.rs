@@ -7,7 +7,8 @@ use crate::command::own_client_file::{self, OwnFileArgs};
 use crate::command::runtime;
 use crate::local::local_file;
 use crate::machine::directory::{MachineArgs, MachineDirectory, read_key};
-use crate::machine::enrolment::{self, Enrolment, HostArgs};
+use crate::machine::disk::NamedPath;
+use crate::machine::enrolment::{self, CheckArgs, Enrolment, HostArgs};
 use crate::view::moment::utc;
 use crate::view::output::note;
 use clap::Args;
@@ -47,13 +48,9 @@ pub struct JoinArgs {
     invitation: String,
     /// One empty directory on each disk for file data
     #[arg(long, value_name = "DIR", num_args = 1..)]
-    data: Vec<PathBuf>,
-    /// Accept several directories on one disk, for a trial
-    #[arg(long)]
-    same_disk: bool,
-    /// Join although the metadata leader cannot reach the ports of this machine
-    #[arg(long)]
-    no_port_check: bool,
+    data: Vec<NamedPath>,
+    #[command(flatten)]
+    checks: CheckArgs,
     #[command(flatten)]
     host: HostArgs,
     #[command(flatten)]
@@ -93,7 +90,7 @@ impl JoinArgs {
     }
 
     fn read_invitation(&self) -> Result<Invitation, Failure> {
-        if self.data.iter().any(|path| path.to_str().is_some_and(|text| text.parse::<Invitation>().is_ok())) {
+        if self.data.iter().any(|named| named.path().to_str().is_some_and(|text| text.parse::<Invitation>().is_ok())) {
             return Err(
                 Failure::new(Exit::Usage, "the invitation is among the directories").hint("put it before --data")
             );
@@ -171,10 +168,7 @@ impl JoinArgs {
                 .hint("add disks with `dfs-cli disks add`"));
         }
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
-        enrolment.check_free().await?;
-        if !self.no_port_check {
-            enrolment.check_open(&client).await?;
-        }
+        enrolment.check_ports(&client, self.checks).await?;
         let file = enrolment.complete(world, &client).await?;
         client.close().await;
         note(format_args!("joined the cluster {} as {}:", file.cluster, file.name));
@@ -198,7 +192,7 @@ impl JoinArgs {
             }
             _ => {}
         }
-        enrolment.add_disks(&self.data, self.same_disk).map(|()| enrolment)
+        enrolment.add_disks(&self.data, self.checks.disks).map(|()| enrolment)
     }
 
     async fn join_user(&self, world: &World, invitation: &Invitation) -> Result<(), Failure> {

@@ -4,22 +4,24 @@ mod daemon;
 mod flags;
 mod gateway;
 mod members;
+mod service_disk;
 mod watchdog;
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime;
-use crate::machine::directory::MachineArgs;
-use crate::machine::disk;
+use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::view::logging;
 use clap::Args;
 use daemon::Initialisation;
+pub use daemon::STOP_TIMEOUT;
 use dfs_core::id::Role;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{GatewaySettings, NodeSettings, SettingsError, SettingsFile, Sources};
 use flags::SettingFlags;
 use members::Members;
+use service_disk::ServiceDisk;
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
@@ -76,8 +78,9 @@ impl NodeArgs {
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }
-        let mut settings = self.settings(|sources| NodeSettings::load(self.role, sources))?;
-        settings.may_be_empty = self.join || self.init || disk::is_new(&settings.data);
+        let machine = self.machine()?;
+        let mut settings = self.settings(machine.as_ref(), |sources| NodeSettings::load(self.role, sources))?;
+        settings.may_be_empty = self.join || self.init;
         let initialisation = match &self.members {
             Some(_) if self.role != Role::Metadata => {
                 return Err(Failure::new(Exit::Usage, "only a metadata node can initialise a cluster"));
@@ -94,35 +97,32 @@ impl NodeArgs {
         }
         let repeats =
             logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
-        let (name, data) = (settings.name(), settings.data.clone());
-        daemon::run(settings, initialisation, repeats, self.fault_file).map_err(|failure| match self.machine {
+        let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
+        daemon::run(settings, disk.as_ref(), initialisation, repeats, self.fault_file).map_err(|failure| match &disk {
             // The nodes of a service share one log.
-            Some(_) => Failure {
-                message: format!(
-                    "{name} in {}: {}",
-                    data.display(),
-                    failure.message.replace("start the node once with --join", "run `dfs-cli disks replace`")
-                ),
-                hint: failure.hint.map(|hint| {
-                    hint.replace(
-                        daemon::JOIN_ADVICE,
-                        &format!("if it was replaced, run `dfs-cli disks replace {name}`"),
-                    )
-                }),
-                ..failure
-            },
+            Some(ServiceDisk { label, path, .. }) => {
+                Failure { message: format!("{} in {}: {}", label.node, path.display(), failure.message), ..failure }
+            }
             None => failure,
         })
     }
 
+    /// Returns the directory of the machine, if the service has started this process.
+    fn machine(&self) -> Result<Option<MachineDirectory>, Failure> {
+        self.machine.clone().map(|dir| MachineArgs { dir: Some(dir) }.open()).transpose()
+    }
+
     /// Reads the settings from the directory of the machine, or else from the file, the environment and the options.
-    fn settings<T>(&self, parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>) -> Result<T, Failure> {
-        if self.machine.is_none() {
+    fn settings<T>(
+        &self,
+        machine: Option<&MachineDirectory>,
+        parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
+    ) -> Result<T, Failure> {
+        let Some(directory) = machine else {
             return load(self.config.as_deref(), self.flags.0.clone(), parse);
-        }
+        };
         // The service has started this process as `/proc/self/exe`, so `ps` would call it `exe`.
         let _ = rustix::thread::set_name(c"dfs-cli");
-        let directory = MachineArgs { dir: self.machine.clone() }.open()?;
         let file = directory.read()?;
         let node = file.nodes_of(self.role).find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
         directory.settings(
@@ -137,7 +137,7 @@ impl NodeArgs {
                 Failure::new(Exit::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );
         }
-        let settings = self.settings(GatewaySettings::load)?;
+        let settings = self.settings(self.machine()?.as_ref(), GatewaySettings::load)?;
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }

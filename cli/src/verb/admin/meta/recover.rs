@@ -5,7 +5,7 @@ use crate::command::failure::Failure;
 use crate::command::node_environment::{self, with_node};
 use crate::command::runtime;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
-use crate::machine::disk;
+use crate::machine::label::DiskLabel;
 use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::node::run::load_settings;
 use crate::view::output::note;
@@ -92,7 +92,7 @@ impl RecoverArgs {
             }
             report(&recovered);
             if let Some(directory) = &machine {
-                disk::label(&settings.data, node, directory.read()?.cluster)?;
+                DiskLabel { node, cluster: directory.read()?.cluster }.write_settled(&settings.data)?;
             }
             if let Some(root) = &root {
                 set_issuer(&world, root, settings)

@@ -96,9 +96,7 @@ fn metadata(summary: &ClusterSummary) -> String {
     for node in &summary.metadata_troubled {
         let name = NodeName::metadata(node.address.node);
         if node.differs {
-            text += &format!(
-                "\n{name} has diverged from the other metadata nodes: move its data directory aside, use --join"
-            );
+            text += &format!("\n{name} has diverged from the other metadata nodes");
         } else if let Some(fault) = node.fault {
             text += &format!("\n{name}: {}", fault.word());
         } else if node.responds() {

@@ -130,7 +130,7 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
     for lines in [
         "leader     metadata-2 at 127.0.0.1:7002 (term 3, log index 4)\n",
         "metadata   2 of 3 responding\n           metadata-3 has not responded for 9.0 s\n",
-        "           metadata-1 has diverged from the other metadata nodes: move its data directory aside, use --join\n",
+        "           metadata-1 has diverged from the other metadata nodes\n",
         "storage    1 of 4 alive, 1 suspect, 1 dead, 1 unknown\n",
         "           storage-2 is dead; last heartbeat 40.1 s ago\n",
         "           storage-4 is alive; read-only because its disk is full or failed; slow, so it gets less work\n",

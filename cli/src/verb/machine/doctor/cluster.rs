@@ -1,6 +1,6 @@
 //! The checks of the service, and of the way to the cluster and back.
 
-use super::{Finding, system};
+use super::{Finding, disk, nodes};
 use crate::command::client_failure::SET_CLOCK;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -13,11 +13,11 @@ use crate::view::node_list::names;
 use dfs_client::diagnosis::EXPIRY_WARNING;
 use dfs_client::{Client, Identity};
 use dfs_core::id::{NodeName, Role};
-use dfs_core::limit::{JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX};
+use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::Health;
-use dfs_nodes::settings::UDP_PAYLOAD_BYTES_DEFAULT;
+use dfs_nodes::settings::{GatewaySettings, UDP_PAYLOAD_BYTES_DEFAULT};
 use dfs_transport::world::World;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -42,8 +42,15 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         Ok(Some(_)) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
-    let disks: Vec<_> = file.nodes.iter().filter_map(|node| directory.data_of(node)).collect();
-    findings.extend(join_all(disks.iter().map(|path| system::check_disk(world, path, true))).await);
+    let check_disk =
+        async |node| Some(disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve()).await);
+    findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
+    for node in file.nodes_of(Role::Gateway) {
+        findings.push(match directory.settings((&file, node), GatewaySettings::load) {
+            Ok(settings) => nodes::check_gateway(node.name, settings.listen).await,
+            Err(failure) => Finding::failure("nodes", failure),
+        });
+    }
     let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
     let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();
     match identities.and_then(|identities| Ok((identities, directory.client(world, &file)?))) {
@@ -115,16 +122,18 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
     };
     findings
         .push(Finding::ok("cluster", format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address)));
-    // A user who is no observer cannot list the storage nodes.
-    let storage = client.admin().nodes().await.map(|nodes| nodes.storage).unwrap_or_default();
-    nodes.extend(storage.iter().filter(|node| node.health == Health::Alive).map(|node| (Role::Storage, node.address)));
+    let listed = client.admin().nodes().await;
+    let alive = listed.iter().flat_map(|known| &known.storage).filter(|node| node.health == Health::Alive);
+    nodes.extend(alive.map(|node| (Role::Storage, node.address)));
+    let own = machine.iter().flat_map(|file| &file.nodes).map(|node| node.name);
+    findings.extend(nodes::check(listed, &own.filter(|name| name.role != Role::Gateway).collect::<Vec<_>>()));
     findings.push(ports_out(client, &nodes).await);
     if let Some(file) = machine {
         findings.push(ports_in(client, file).await);
     }
     let is_elsewhere = |node: &&(Role, NodeAddress)| machine.is_none_or(|file| node.1.address.ip() != file.address);
     let (role, other) = nodes.iter().find(is_elsewhere).copied().unwrap_or((Role::Metadata, leader));
-    findings.extend(mtu(world, client, role, other.address).await);
+    findings.push(mtu(world, client, role, other.address).await);
     findings.push(clock(world, client).await);
     client.close().await;
 }
@@ -147,7 +156,7 @@ async fn ports_out(client: &Client, nodes: &[(Role, NodeAddress)]) -> Finding {
 }
 
 async fn ports_in(client: &Client, file: &MachineFile) -> Finding {
-    let nodes = file.nodes.iter().filter(|node| node.name.role != Role::Gateway).take(JOINED_NODES_MAX);
+    let nodes = file.nodes.iter().filter(|node| node.name.role != Role::Gateway);
     let ports: Vec<(Role, u16)> = nodes.map(|node| (node.name.role, node.port)).collect();
     let needed = network::ports_to_open(file);
     match network::closed_ports(client, file, &ports).await {
@@ -163,18 +172,25 @@ async fn ports_in(client: &Client, file: &MachineFile) -> Finding {
     }
 }
 
-async fn mtu(world: &World, client: &Client, role: Role, address: SocketAddr) -> Option<Finding> {
-    let (route, headers) = (world.network.route_mtu(address)?, if address.is_ipv4() { 28 } else { 48 });
+async fn mtu(world: &World, client: &Client, role: Role, address: SocketAddr) -> Finding {
+    let unknown = |cause: String| {
+        let text = format!("that of the way to {address} is unknown: {cause}");
+        Finding::warning("mtu", text, "check the route and the node there, and run this again")
+    };
+    let Some(route) = world.network.route_mtu(address) else { return unknown("the kernel reports none".to_owned()) };
+    let headers = if address.is_ipv4() { 28 } else { 48 };
     let (payload, peer) = (route.saturating_sub(headers).min(UDP_PAYLOAD_BYTES_DEFAULT.into()), address.ip());
     if payload < PAYLOAD_MIN {
         let text = format!("the route to {peer} has an MTU of {route}, too small for QUIC");
-        return Some(Finding::problem("mtu", text, "raise it: ip link set DEVICE mtu 1500"));
+        return Finding::problem("mtu", text, "raise it: ip link set DEVICE mtu 1500");
     }
-    let expected = u16::try_from(payload - PAYLOAD_SLACK).ok()?;
-    let found = client.admin().path_mtu(address, role, expected).await.ok()?;
-    Some(match found >= expected {
-        true => Finding::ok("mtu", format_args!("the route to {peer} has an MTU of {route}, and large packets arrive")),
-        false => Finding::warning(
+    let expected = u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
+    match client.admin().path_mtu(address, role, expected).await {
+        Err(error) => unknown(error.to_string()),
+        Ok(found) if found >= expected => {
+            Finding::ok("mtu", format_args!("the route to {peer} has an MTU of {route}, and large packets arrive"))
+        }
+        Ok(found) => Finding::warning(
             "mtu",
             format_args!(
                 "the route to {peer} has an MTU of {route}, but only packets of {} bytes were seen to arrive",
@@ -182,7 +198,7 @@ async fn mtu(world: &World, client: &Client, role: Role, address: SocketAddr) ->
             ),
             "give all machines, switches and tunnels on the way the same MTU",
         ),
-    })
+    }
 }
 
 async fn clock(world: &World, client: &Client) -> Finding {

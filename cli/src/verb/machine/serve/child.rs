@@ -1,7 +1,9 @@
 //! The child processes of the service.
 
 use crate::machine::file::MachineNode;
+use crate::verb::node::run::STOP_TIMEOUT;
 use dfs_core::backoff::Backoff;
+use dfs_core::id::Role;
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,8 +15,10 @@ use tokio::time::Instant;
 const RESTART_BACKOFF: Backoff = Backoff::new(500, 30_000);
 /// A node that has run for this long is started again without a long pause.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
-/// How long a node has to stop. A gateway lets its requests finish for a minute.
-const STOP_WITHIN: Duration = Duration::from_secs(65);
+/// How long a node has to stop. One that still runs after its own limit hangs.
+const NODE_STOP_WITHIN: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How long a gateway has to stop. It lets its requests finish for a minute.
+const GATEWAY_STOP_WITHIN: Duration = Duration::from_secs(65);
 /// How long the service waits for a killed node. One that hangs on its disk never ends.
 const KILL_WITHIN: Duration = Duration::from_secs(2);
 
@@ -122,12 +126,13 @@ impl Child {
                 self.state = ChildState::Stopping { process, since: Instant::now() };
             }
             ChildState::Stopping { mut process, since } => {
+                let limit = if self.node.name.role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN };
                 if !matches!(process.try_wait(), Ok(None)) {
                     return true;
-                } else if since.elapsed() > STOP_WITHIN + KILL_WITHIN {
+                } else if since.elapsed() > limit + KILL_WITHIN {
                     tracing::error!("{} cannot be killed; its disk probably hangs", self.node.name);
                     return true;
-                } else if since.elapsed() > STOP_WITHIN {
+                } else if since.elapsed() > limit {
                     let _ = process.kill();
                 }
                 self.state = ChildState::Stopping { process, since };

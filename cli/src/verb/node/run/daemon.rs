@@ -1,5 +1,6 @@
 //! The process of a node: starts the node, and runs it until a signal arrives or the node fails.
 
+use super::service_disk::ServiceDisk;
 use super::watchdog;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
@@ -7,7 +8,6 @@ use crate::command::interrupt::Interrupt;
 use crate::command::node_environment;
 use crate::command::runtime::{THREADS_MAX, block_on_with};
 use crate::lab::launcher::follow_faults;
-use crate::machine::disk;
 use crate::view::logging::Repeats;
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_THREADS_MAX;
@@ -21,14 +21,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Maximum time for a node to shut down. After that, the process ends anyway. The next start recovers unfinished work.
-const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between two attempts to reach the members of the new cluster.
 const INITIALISE_RETRY: Duration = Duration::from_secs(1);
-
-/// How often a node with a new disk checks whether the cluster has accepted it.
-const READY_POLL: Duration = Duration::from_millis(100);
-/// What to do about an empty data directory.
-pub const JOIN_ADVICE: &str = "if the node is new or its disk was replaced, start it once with --join";
 
 /// The new cluster that this node initialises at its start.
 pub struct Initialisation {
@@ -48,7 +43,8 @@ pub fn end_with(parent: i32) -> Result<(), Failure> {
 
 /// Runs a node until a signal stops it or the node fails.
 pub fn run(
-    settings: NodeSettings,
+    mut settings: NodeSettings,
+    disk: Option<&ServiceDisk>,
     initialisation: Option<Initialisation>,
     repeats: Repeats,
     fault_file: Option<PathBuf>,
@@ -56,16 +52,23 @@ pub fn run(
     let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
     let work = async move {
         let mut interrupt = Interrupt::listen()?;
+        if let Some(disk) = disk {
+            disk.check_label()?;
+            settings.may_be_empty = disk.is_new();
+        }
         let mut environment = node_environment::open(&settings)?;
         let scope = environment.world.scope.clone();
         let _faults =
             fault_file.map(|path| scope.spawn(follow_faults(path, FaultSwitch::install(&mut environment))).owned());
         let _reporting = scope.spawn(repeats.report()).owned();
-        let new_disk = Some(settings.data.clone()).filter(|data| disk::is_new(data));
         let node = scope.enter(dfs_nodes::start(settings, environment)).await;
         let node = node.map_err(|error| match error {
             StartError::Empty => {
-                Failure::new(Exit::LocalFile, error).hint(format_args!("check that its disk is mounted; {JOIN_ADVICE}"))
+                let advice = match disk {
+                    Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
+                    None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
+                };
+                Failure::new(Exit::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
             }
             error => Failure::new(Exit::Failure, error),
         })?;
@@ -73,7 +76,7 @@ pub fn run(
             () = interrupt.received() => Ok(()),
             reason = node.ended() => Err(Failure::new(Exit::Failure, reason)),
             failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
-            never = settle(&node, &scope, new_disk) => never,
+            never = maintain(&node, &scope, disk) => never,
         };
         match &outcome {
             Ok(()) => tracing::info!("shutting down"),
@@ -93,15 +96,10 @@ pub fn run(
     block_on_with(threads, watchdog::watch(work))
 }
 
-/// Ends the permission to start without data in a `new` directory, once the cluster has accepted the node. Never returns.
-async fn settle<T>(node: &Node, scope: &Scope, new: Option<PathBuf>) -> T {
-    if let Some(directory) = new {
-        while !node.is_ready() {
-            sleep(READY_POLL).await;
-        }
-        if let Ok(Err(error)) = scope.blocking(move || disk::settle(&directory)).await {
-            tracing::warn!(%error, "cannot rename the file NEW in the data directory");
-        }
+/// Maintains the disk of a node that the service runs. Never returns.
+async fn maintain<T>(node: &Node, scope: &Scope, disk: Option<&ServiceDisk>) -> T {
+    if let Some(disk) = disk {
+        disk.maintain(node, scope).await;
     }
     std::future::pending().await
 }

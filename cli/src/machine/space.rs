@@ -1,0 +1,64 @@
+//! Whether a file system has room for chunks beside the reserve of a storage node.
+
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use dfs_core::unit::ByteCount;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+
+/// By default, the setting `reserve_bytes` is this size or this share of the file system, whichever is more.
+const RESERVE_GIB_MIN: u64 = 1;
+const RESERVE_PERCENT: u64 = 5;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DiskSpace {
+    size: ByteCount,
+    free: ByteCount,
+}
+
+impl DiskSpace {
+    pub fn of(path: &Path) -> io::Result<DiskSpace> {
+        let found = rustix::fs::statvfs(path)?;
+        let [size, free] =
+            [found.f_blocks, found.f_bavail].map(|blocks| ByteCount(blocks.saturating_mul(found.f_frsize)));
+        Ok(DiskSpace { size, free })
+    }
+
+    /// Fails if a storage node with this `reserve` could never store a chunk in `path`. Returns a warning if it cannot now.
+    pub fn check(self, path: &Path, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
+        let (DiskSpace { size, free }, shown) = (self, path.display());
+        let reserve = reserve.unwrap_or(ByteCount((RESERVE_GIB_MIN << 30).max(size.0 / 100 * RESERVE_PERCENT)));
+        if size <= reserve {
+            let message = format!("the disk of {shown} is too small: it has {size}, and a node keeps {reserve} free");
+            return Err(Failure::new(Exit::Refused, message).hint(
+                "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new machine with --reserve-bytes",
+            ));
+        }
+        Ok((free <= reserve)
+            .then(|| format!("{shown} takes no chunks: {free} are free, and a node keeps {reserve} free")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_reserve_is_that_of_the_nodes() {
+        let setting = dfs_nodes::settings::SETTINGS.iter().find(|setting| setting.key == "reserve_bytes").unwrap();
+        assert!(setting.default.starts_with(&format!("{RESERVE_GIB_MIN}GiB or {RESERVE_PERCENT} % ")));
+    }
+
+    #[test]
+    fn a_small_disk_is_refused_and_a_full_one_gets_a_warning() {
+        let warns = |size_mib: u64, free_mib: u64, reserve| {
+            let space = DiskSpace { size: ByteCount(size_mib << 20), free: ByteCount(free_mib << 20) };
+            space.check(Path::new("a"), reserve).ok().map(|warning| warning.is_some())
+        };
+        assert_eq!(warns(1024, 1024, None), None);
+        assert_eq!(warns(1024, 1024, Some(ByteCount(0))), Some(false));
+        assert_eq!(warns(100_000, 4000, None), Some(true));
+        assert_eq!(warns(100_000, 6000, None), Some(false));
+    }
+}

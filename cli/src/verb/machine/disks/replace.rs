@@ -1,0 +1,130 @@
+//! `disks replace`: lets a node start on a disk that the cluster does not know.
+
+use super::DiskChoice;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::machine::directory::{MachineArgs, MachineDirectory};
+use crate::machine::disk::{DiskArgs, NamedPath, NewDirectory};
+use crate::machine::file::{MachineFile, MachineNode};
+use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
+use crate::view::output::note;
+use clap::Args;
+use dfs_client::Client;
+use dfs_core::id::{NodeName, Role};
+use dfs_core::wire::metadata::Health;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli disks replace /mnt/disk2                 a new disk is mounted in its place
+  dfs-cli disks replace storage-4 /mnt/disk5
+  dfs-cli disks replace metadata-2                 after its data was lost, or moved aside
+  dfs-cli disks replace storage-4 --keep-data      its log says that it had another disk before
+
+The node keeps its number and port. The copies on its old disk no longer count, and repair makes them again. For a disk that still works, add the new one and remove the old one instead.";
+
+/// A storage node that was silent for this long may have ended, although it still counts as alive.
+const WORKING_SILENCE_MS: u64 = 5000;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ReplaceArgs {
+    /// The failed disk: its directory, or the name of its node
+    #[arg(value_name = "DIR|NODE")]
+    old: DiskChoice,
+    /// Empty directory on the new disk [default: the same]
+    #[arg(value_name = "NEW")]
+    new: Option<NamedPath>,
+    /// Accept a disk that has data of this storage node, such as after a recovery from an older backup
+    #[arg(long, conflicts_with = "new")]
+    keep_data: bool,
+    #[command(flatten)]
+    disks: DiskArgs,
+    /// Continue although some chunks have no other copy, or the cluster cannot be asked
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    pub machine: MachineArgs,
+}
+
+impl ReplaceArgs {
+    pub async fn run(&self, directory: &MachineDirectory, file: &MachineFile, client: &Client) -> Result<(), Failure> {
+        let node = self.old.find(directory, file)?;
+        let present = directory.data_of(node).unwrap_or_default();
+        let disk = match (&self.new, &self.old) {
+            (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory.privileges),
+            (None, DiskChoice::Node(_)) => NewDirectory::of_service(&present, directory.privileges),
+        }?;
+        self.check_content(&disk, file, file.label_of(node))?;
+        let is_storage = node.name.role == Role::Storage;
+        let others = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
+        let others: Vec<_> = others.filter_map(|other| directory.data_of(other)).collect();
+        disk.check_apart(&[], &others, DiskArgs { same_disk: self.disks.same_disk || !is_storage })?;
+        let warning = if is_storage { disk.check_space(file.reserve())? } else { None };
+        if !self.force {
+            check_lost(client, node.name).await?;
+        }
+
+        disk.prepare(file.label_of(node))?;
+        let data = if present == disk.path() { node.data.clone() } else { Some(disk.path().to_owned()) };
+        let new = MachineNode { data, replacements: node.replacements + 1, ..node.clone() };
+        directory.update(|file| {
+            file.nodes.iter_mut().filter(|known| known.name == node.name).for_each(|known| *known = new.clone())
+        })?;
+        if let Some(warning) = warning {
+            note(format_args!("warning: {warning}"));
+        }
+        let (name, shown) = (node.name, disk.path().display());
+        note(format_args!("{name} starts again in {shown}; `dfs-cli status` shows when it has its data back"));
+        Ok(())
+    }
+
+    /// Checks that the directory is empty, or with `--keep-data` that it has the label `own`.
+    fn check_content(&self, disk: &NewDirectory, file: &MachineFile, own: DiskLabel) -> Result<(), Failure> {
+        let shown = disk.path().display();
+        match DiskLabel::read(disk.path()).ok().flatten() {
+            Some(found) if found != own && file.nodes.iter().any(|node| file.label_of(node) == found) => {
+                Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} has the disk of {}", found.node))
+                    .hint(MOUNT_ADVICE))
+            }
+            Some(found) if self.keep_data && found == own && own.node.role == Role::Storage => Ok(()),
+            _ if self.keep_data => {
+                Err(Failure::new(Exit::Usage, format_args!("{shown} has no chunks of {}", own.node))
+                    .hint("mount its disk, or leave out --keep-data"))
+            }
+            _ => disk.check_empty().map_err(|failure| match (failure.exit, &self.new) {
+                (Exit::AlreadyExists, None) => {
+                    failure.hint("mount the new disk there, or move the data aside; nothing was deleted")
+                }
+                _ => failure,
+            }),
+        }
+    }
+}
+
+/// Fails if the cluster still needs the old disk of a node. Its copies stop counting when the node starts with the new one.
+async fn check_lost(client: &Client, node: NodeName) -> Result<(), Failure> {
+    let nodes = client.admin().nodes().await?;
+    if node.role == Role::Metadata {
+        let is_well = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
+        let failure = Failure::new(Exit::Refused, format_args!("{node} still works"))
+            .hint("stop the service, and run this again");
+        return if is_well { Err(failure) } else { Ok(()) };
+    }
+    let Some(info) = nodes.storage.iter().find(|info| info.address.node == node.id) else {
+        return Ok(());
+    };
+    if info.health == Health::Alive
+        && info.silent_ms < Some(WORKING_SILENCE_MS)
+        && info.load.is_some_and(|load| !load.refuses_chunks)
+    {
+        return Err(Failure::new(Exit::Refused, format_args!("the disk of {node} still works"))
+            .hint("use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force"));
+    }
+    match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
+        0 => Ok(()),
+        chunks => {
+            Err(Failure::new(Exit::Refused, format_args!("no other live node has {chunks} of the chunks of {node}"))
+                .hint("start the nodes that are down, or mount its old disk again; --force gives these chunks up"))
+        }
+    }
+}

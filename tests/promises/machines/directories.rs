@@ -1,0 +1,88 @@
+//! Tests which directories a machine accepts for its nodes, and what it does to them.
+
+use super::Site;
+use crate::cluster::wait_until;
+use std::fs::{self, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+
+/// Changes `machine.toml` of machine 1.
+fn edit(site: &Site, old: &str, new: &str) {
+    let path = site.path("m1/machine.toml");
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.contains(old), "{text}");
+    fs::write(path, text.replace(old, new)).unwrap();
+}
+
+#[test]
+fn an_existing_directory_is_closed_to_other_users() {
+    let site = Site::new();
+    fs::create_dir(site.path("a")).unwrap();
+    fs::set_permissions(site.path("a"), Permissions::from_mode(0o755)).unwrap();
+    site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
+    assert_eq!(site.path("a").metadata().unwrap().mode() & 0o777, 0o700);
+}
+
+#[test]
+fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
+    let site = Site::new();
+    let init = |reserve| site.run(1, &format!("init --data a --reserve-bytes {reserve} {}", site.host(1)));
+    init("1000000GiB").fails(6, "is too small");
+    assert!(!site.path("a").exists() && !site.path("recovery.key").exists());
+    init("4KiB").succeeds();
+    edit(&site, "\"4096\"", "\"1000000GiB\"");
+    site.run(1, "disks add b --same-disk").fails(6, "is too small");
+    site.run(1, "disks replace a b").fails(6, "is too small");
+    fs::create_dir(site.path("b")).unwrap();
+    let doctor = site.run(1, "doctor --data b").fails(1, "problems").stdout;
+    assert_eq!(doctor.matches("is too small").count(), 2, "{doctor}");
+}
+
+#[test]
+fn root_gives_the_service_only_a_directory_that_root_has_named() {
+    const SERVICE: u32 = 65_534;
+    let site = Site::new();
+    fs::create_dir(site.path("m1")).unwrap();
+    if !rustix::process::geteuid().is_root() || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err() {
+        let _ = writeln!(std::io::stderr(), "skipped: the test of directories that change their owner needs root");
+        return;
+    }
+    fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();
+    site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
+    let owner = |name| site.path(name).metadata().ok().map(|found| found.uid());
+    assert_eq!([owner("a"), owner("m1/metadata-1"), owner("recovery.key")], [SERVICE, SERVICE, 0].map(Some));
+
+    // The user of the service can make each of these changes.
+    edit(&site, "/a\"", "/storage-1\"");
+    site.run(1, "disks replace storage-1 --force").fails(8, "cannot write to");
+    fs::create_dir(site.path("storage-1")).unwrap();
+    site.run(1, "disks replace storage-1 --force").fails(8, "belongs to the user root");
+    edit(&site, "\"storage-1\"", "\"storage-2\"");
+    site.run(1, "disks replace storage-1 --force").fails(3, "is no disk of this machine");
+    assert_eq!(owner("storage-1"), Some(0));
+
+    site.run(1, "disks replace ./storage-1 --force").succeeds();
+    assert_eq!(owner("storage-1"), Some(SERVICE));
+}
+
+#[test]
+fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost() {
+    let site = Site::founded("a");
+    site.run(1, "disks add b --same-disk").succeeds();
+    site.until_whole(1, 2);
+    site.put(1);
+    site.admin("meta backup saved").succeeds();
+    let (file, copy) = (site.path("m1/machine.toml"), site.path("a/machine.toml"));
+    wait_until("the copy has the new disk", || fs::read(&copy).ok() == fs::read(&file).ok());
+    site.stop(1);
+    fs::remove_dir_all(site.path("m1")).unwrap();
+
+    let recover = "meta recover --from saved --recovery-key recovery.key";
+    site.run(1, recover).fails(3, "each data disk has a copy");
+    fs::create_dir(site.path("m1")).unwrap();
+    fs::copy(copy, file).unwrap();
+    site.run(1, recover).succeeds();
+    site.start(1);
+    site.until_whole(1, 2);
+    site.check(1);
+}

@@ -99,6 +99,7 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
     assert_eq!(cluster.json(&["upgrade", "status"])["level"], 2);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
+    assert!(cluster.run(&["meta", "backup", backup.to_str().unwrap()]).succeeds().stderr.contains("was not checked"));
 
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || cluster.data(node).join("FORMAT").exists());

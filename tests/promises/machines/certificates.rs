@@ -160,6 +160,27 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.until_whole(1, 3);
 }
 
+#[test]
+fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
+    let site = Site::founded("a1");
+    // The name of a removed user is barred, and a recovery must not need one.
+    site.invite("user recovery");
+    site.admin("users remove recovery --yes").succeeds();
+    site.admin("meta backup saved").succeeds();
+    site.join(2, &site.invite("storage"), "--data a2").succeeds();
+    site.stop(1);
+    fs::remove_dir_all(site.path("m1/metadata-1")).unwrap();
+    site.run(1, "meta recover --from saved --recovery-key recovery.key").succeeds();
+    (1..=2).for_each(|machine| site.start(machine));
+    site.until_whole(1, 2);
+
+    site.admin("certs rotate").fails(6, "would lock out storage-2");
+    site.run(2, "certs renew --recovery-key recovery.key").succeeds();
+    wait_until("the cluster knows the key", || site.admin("certs list").stdout.contains("storage-2"));
+    site.admin("certs rotate").succeeds();
+    site.put(1);
+}
+
 /// Tests promise 165.
 #[test]
 fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {

@@ -55,8 +55,13 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
         match write_backup(client, file).await {
             Ok(bytes) => {
                 part.finish().map_err(unwritable)?;
-                dfs_nodes::check_backup(path, build::current().levels)
-                    .map_err(|cause| Failure::local_file("read back", path, &cause))?;
+                match dfs_nodes::check_backup(path, build::current().levels) {
+                    // A client of the release before can fetch a backup that it cannot read.
+                    Err(cause) if cause.kind() == io::ErrorKind::Unsupported => {
+                        note(format_args!("warning: the backup was not checked: {cause}"))
+                    }
+                    checked => checked.map_err(|cause| Failure::local_file("read back", path, &cause))?,
+                }
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
             }

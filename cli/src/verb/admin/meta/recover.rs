@@ -94,16 +94,16 @@ impl RecoverArgs {
             if let Some(directory) = &machine {
                 DiskLabel { node, cluster: directory.read()?.cluster }.write_settled(&settings.data)?;
             }
-            if let Some(root) = &root {
-                set_issuer(&world, root, settings)
-                    .await
-                    .map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`"))?;
-            }
+            // The recovery is done, so the advice holds even if this fails.
+            let issued = match &root {
+                Some(root) => set_issuer(&world, root, settings).await,
+                None => Ok(()),
+            };
             advise(&recovered, node, machine.is_some());
             if self.from.is_some() {
                 note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
             }
-            Ok(())
+            issued.map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`"))
         })
     }
 
@@ -140,7 +140,9 @@ impl RecoverArgs {
 /// Runs the recovered node for a moment, and gives it a new issuer.
 async fn set_issuer(world: &World, root: &RecoveryKey, settings: NodeSettings) -> Result<(), Failure> {
     with_node(settings, async |node| {
-        let admin = root.admin(world, "recovery", OwnKey::generate(world), vec![node.address().into()])?;
+        // A fixed name could be that of a removed user, which the cluster refuses.
+        let name = format!("recovery-{:08x}", world.entropy.number() as u32);
+        let admin = root.admin(world, &name, OwnKey::generate(world), vec![node.address().into()])?;
         Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
     })
     .await

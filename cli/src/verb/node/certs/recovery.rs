@@ -13,11 +13,13 @@ use crate::view::moment::utc;
 use crate::view::node_list::names;
 use crate::view::output::{note, print};
 use clap::Args;
-use dfs_client::ClientError;
+use dfs_client::{Client, ClientError};
+use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const RENEW_EXAMPLES: &str = "\
@@ -65,6 +67,9 @@ pub struct RotateArgs {
     /// The root key that `dfs-cli init` has written
     #[arg(long, value_name = "FILE", default_value = "recovery.key")]
     recovery_key: PathBuf,
+    /// Continue although nodes whose keys the cluster does not know are locked out
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -125,6 +130,9 @@ impl RotateArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let (root, client) = (RecoveryKey::read(&self.recovery_key)?, self.cluster.client(world)?);
         root.check_root(client.joining().credentials().root())?;
+        if !self.force {
+            check_renewable(&client).await?;
+        }
         let issuer = root.new_issuer(world, &client).await?;
         let late = client.joining().rotate(&issuer).await;
         client.close().await;
@@ -139,6 +147,23 @@ impl RotateArgs {
         note(format_args!("the cluster signs with the key {}, and the earlier ones are revoked", issuer.id));
         Ok(())
     }
+}
+
+/// Fails if a node could not renew its certificate after a rotation, such as one that has joined after a restored backup.
+async fn check_renewable(client: &Client) -> Result<(), Failure> {
+    let (nodes, holders) = (client.admin().nodes().await?, client.joining().holders().await?);
+    let known: BTreeSet<NodeName> = holders.iter().filter_map(|(_, holder)| holder.node()).collect();
+    let members = nodes.metadata.iter().map(|info| NodeName::metadata(info.address.node));
+    let storage = nodes.storage.iter().map(|info| NodeName::storage(info.address.node));
+    let unknown: Vec<NodeName> = members.chain(storage).filter(|node| !known.contains(node)).collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Refused,
+        format_args!("this would lock out {}: the cluster does not know their keys", names(&unknown)),
+    )
+    .hint("run `dfs-cli certs renew --recovery-key FILE` on their machines first; if they are not yours, add --force"))
 }
 
 impl AdminArgs {

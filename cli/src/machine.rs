@@ -7,6 +7,7 @@ pub mod enrolment;
 pub mod file;
 pub mod label;
 pub mod network;
+pub mod original;
 pub mod privileges;
 pub mod probe;
 pub mod recovery_key;

@@ -4,6 +4,7 @@ mod certificates;
 mod directories;
 mod disks;
 mod joining;
+mod leaving;
 mod releases;
 
 use crate::cluster::{ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until};

@@ -6,7 +6,10 @@ use dfs_client::cluster::ClusterFileError;
 use dfs_client::{ClientError, ErrorKind};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
+use dfs_transport::exchange::CallError;
 use dfs_transport::identity::IdentityError;
+use dfs_transport::peers::CertificateFault;
+use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
 pub const SET_CLOCK: &str = "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
@@ -95,6 +98,15 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
         ClientError::Identity(_) => "check ca, certificate and key in the cluster file",
+        ClientError::Unreachable {
+            cause:
+                CallError::Unreachable(
+                    OwnCertificate(CertificateFault::Expired) | PeerCertificate(CertificateFault::Expired),
+                ),
+            ..
+        } => {
+            "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
+        }
         ClientError::Unreachable { .. } => "check that the cluster is running and that the addresses are right",
         ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
         ClientError::NotFound { target } => where_to_look(target.to_string().as_bytes()),

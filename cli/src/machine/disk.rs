@@ -2,6 +2,7 @@
 //!
 //! The user of the service can change `machine.toml`. So root gives that user only a directory that root has named: a [`NamedPath`].
 
+use super::directory::FILE;
 use super::label::{self, DiskLabel};
 use super::privileges::{Privileges, user_name};
 use super::space::DiskSpace;
@@ -122,8 +123,11 @@ impl NewDirectory {
                 .ok()
                 .flatten()
                 .map_or_else(|| other.display().to_string(), |label| format!("the data of {label}"));
+            let restore = if path.join(FILE).exists() {
+                ". If this machine has forgotten that node, restore machine.toml from there, and run `dfs-cli certs renew --recovery-key FILE`"
+            } else { "" };
             Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
-                .hint("choose an empty directory; nothing was deleted"))
+                .hint(format_args!("choose an empty directory; nothing was deleted{restore}")))
         })
     }
 

@@ -17,6 +17,7 @@ use dfs_core::limit::JOINED_NODES_MAX;
 use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::Joined;
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
@@ -219,26 +220,47 @@ impl<'d> Enrolment<'d> {
         Ok(key)
     }
 
-    /// Gets the certificates through `client`, and writes all files. Returns the machine with its new nodes.
-    pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
-        let mut drawn = Vec::new();
-        let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
-        let (mut pending, mut keys) = (Vec::new(), Vec::new());
-        for (place, node) in self.nodes.iter().enumerate() {
-            let name = Enrolment::pending_name(
+    /// Returns the names under which the keys of the new nodes are stored.
+    fn pending_names(&self) -> Vec<String> {
+        let name = |(place, node): (usize, &NewNode)| {
+            Enrolment::pending_name(
                 node.role,
                 self.nodes[..place].iter().filter(|other| other.role == node.role).count(),
-            );
-            keys.push((node.role, self.key(world, name.clone(), &mut drawn)?));
-            pending.push(name);
-        }
-        let Enrolment { directory, mut file, nodes, warnings } = self;
-        let joined = client.joining().join(host_key, &file.name, &keys).await.inspect_err(|error| {
-            // After any other error, the cluster may have the keys.
-            if matches!(error, ClientError::Refused(Refusal::Join(_))) {
-                drawn.iter().for_each(|name| drop(directory.remove_identity(name)));
+            )
+        };
+        self.nodes.iter().enumerate().map(name).collect()
+    }
+
+    /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
+    async fn send_keys(&self, world: &World, client: &Client) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
+        let mut may_start_again = self.directory.find()?.is_none();
+        loop {
+            let (mut drawn, mut keys) = (Vec::new(), Vec::new());
+            let host_key = self.key(world, HOST.to_owned(), &mut drawn)?;
+            for (node, name) in self.nodes.iter().zip(self.pending_names()) {
+                keys.push((node.role, self.key(world, name, &mut drawn)?));
             }
-        })?;
+            match client.joining().join(host_key, &self.file.name, &keys).await {
+                // An administrator has removed the host that an interrupted command has left.
+                Err(ClientError::Refused(Refusal::Revoked)) if may_start_again => {
+                    may_start_again = false;
+                    self.directory.remove_identity(HOST)?;
+                    self.pending_names().iter().try_for_each(|name| self.directory.remove_identity(name))?;
+                }
+                // After any other error, the cluster may have the keys.
+                Err(error @ ClientError::Refused(Refusal::Join(_))) => {
+                    drawn.iter().for_each(|name| drop(self.directory.remove_identity(name)));
+                    return Err(error.into());
+                }
+                joined => return Ok((joined?, keys)),
+            }
+        }
+    }
+
+    /// Gets the certificates through `client`, and writes all files. Returns the machine with its new nodes.
+    pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
+        let ((joined, keys), pending) = (self.send_keys(world, client).await?, self.pending_names());
+        let Enrolment { directory, mut file, nodes, warnings } = self;
         let invalid = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
         let (host, chain) = &joined.certificates[0];
         (file.id, file.name) = (host.name.parse().map_err(|_| invalid())?, host.host.clone().ok_or_else(invalid)?);

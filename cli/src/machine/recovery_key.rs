@@ -72,9 +72,14 @@ impl RecoveryKey {
         directory: &MachineDirectory,
         file: &MachineFile,
     ) -> Result<(), Failure> {
-        let known = std::fs::read_to_string(directory.path("ca.pem")).ok().and_then(|pem| describe(&pem).ok());
-        if known.is_some_and(|known| known.domain != self.0.domain()) {
-            return Err(foreign());
+        let stems =
+            ["ca", HOST].map(str::to_owned).into_iter().chain(file.nodes.iter().map(|node| node.name.to_string()));
+        let read = |stem| describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok();
+        if stems.filter_map(read).any(|known| known.domain != self.0.domain()) {
+            return Err(foreign().hint(format_args!(
+                "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move the .pem files out of {}",
+                directory.root().display()
+            )));
         }
         directory.write_certificate("ca", &[self.root()])?;
         let nodes = file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));

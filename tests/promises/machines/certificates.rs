@@ -6,7 +6,7 @@ use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, Worl
 use dfs_core::id::{History, NodeId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{DAY_MS, WallTime};
-use dfs_core::wire::metadata::{JoinRefusal, NodeMode};
+use dfs_core::wire::metadata::{JoinRefusal, KeyHolder, NodeMode};
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::{Authority, Issuer, describe};
 use dfs_transport::exchange::CallError;
@@ -179,6 +179,33 @@ fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
     wait_until("the cluster knows the key", || site.admin("certs list").stdout.contains("storage-2"));
     site.admin("certs rotate").succeeds();
     site.put(1);
+}
+
+#[test]
+fn the_recovery_key_of_another_cluster_is_refused_without_ca_pem() {
+    let site = Site::new();
+    site.run(1, &format!("init --data a1 {}", site.host(1))).succeeds();
+    site.run(2, &format!("init --data a2 --recovery-key own.key --client-file own.toml {}", site.host(2))).succeeds();
+    fs::remove_file(site.path("m2/ca.pem")).unwrap();
+    site.run(2, "certs renew --recovery-key recovery.key").fails(2, "of another cluster");
+}
+
+#[test]
+fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
+    let (site, world) = (Site::founded("a1"), World::production("test"));
+    let (path, key) = (site.path("home/.config/dfs/client.toml"), OwnKey::generate(&world));
+    let again = format!("certs admin admin --metadata {}:7001", site.address(1));
+    site.admin(&again).fails(4, "already exists");
+    let holder = KeyHolder { role: Role::Admin, name: "admin".into(), host: None };
+    let chain = root(&site).certify(&holder, key.public(), WallTime(world.wall_clock.now().0 - 400 * DAY_MS)).unwrap();
+    let mut file: toml::Table = fs::read_to_string(&path).unwrap().parse().unwrap();
+    file["certificate"] = certificates_pem(chain).into();
+    file["key"] = key.to_pem().into();
+    fs::write(&path, file.to_string()).unwrap();
+    let refused = site.admin("ls");
+    assert!(refused.stderr.contains("dfs-cli certs admin"), "{refused:?}");
+    site.admin(&again).succeeds();
+    site.admin("ls").succeeds();
 }
 
 /// Tests promise 165.

@@ -86,3 +86,21 @@ fn the_data_disks_and_the_recovery_key_are_enough_after_the_system_disk_is_lost(
     site.until_whole(1, 2);
     site.check(1);
 }
+
+#[test]
+fn a_disk_returns_to_a_machine_that_has_forgotten_it() {
+    let site = Site::founded("a");
+    let (file, copy) = (site.path("m1/machine.toml"), site.path("b/machine.toml"));
+    let old = fs::read(&file).unwrap();
+    site.run(1, "disks add b --same-disk").succeeds();
+    wait_until("the disk has a copy", || copy.exists());
+    site.stop(1);
+    fs::write(&file, old).unwrap();
+    fs::remove_file(site.path("m1/storage-2.key")).unwrap();
+
+    site.run(1, "disks add b --same-disk").fails(4, "restore machine.toml from there");
+    fs::copy(copy, file).unwrap();
+    site.run(1, "certs renew --recovery-key recovery.key").succeeds();
+    site.start(1);
+    site.until_whole(1, 2);
+}

@@ -184,7 +184,7 @@ fn hosts_are_drained_and_removed_as_a_whole() {
     site.until_whole(3, 3);
     site.check(1);
     site.run(4, "disks add c4 --same-disk").fails(11, "revoked");
-    site.run(4, "leave --yes").succeeds();
+    site.run(4, "leave --yes --force").succeeds();
 }
 
 #[test]

@@ -145,6 +145,13 @@ fn an_interrupted_join_or_init_is_repeated() {
     assert!(site.join(2, &line, "--data a2").succeeds().stderr.contains("has joined already"));
     site.start(2);
     site.until_whole(1, 3);
+
+    // This time an administrator removes what the interrupted command has left in the cluster.
+    fs::create_dir_all(site.path("m3/machine.toml.new/blocked")).unwrap();
+    site.join(3, &site.invite("storage"), "--data a3").fails(8, "machine.toml");
+    fs::remove_dir_all(site.path("m3/machine.toml.new")).unwrap();
+    site.admin("nodes remove --host m3").succeeds();
+    site.join(3, &site.invite("storage"), "--data a3").succeeds();
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::NamedPath;
 use crate::machine::enrolment::{self, CheckArgs, Enrolment};
 use crate::machine::file::{MachineFile, MachineNode};
+use crate::machine::original;
 use crate::machine::probe::{self, DiskCondition};
 use crate::verb::admin::nodes::{self, mode};
 use crate::view::output::{note, print, print_lines};
@@ -117,7 +118,9 @@ impl DisksArgs {
                 DisksVerb::List { json, .. } => list(&directory, &file, client, *json).await,
                 DisksVerb::Add { data, checks, .. } => add(world, &directory, client, data, *checks).await,
                 DisksVerb::Replace(arguments) => arguments.run(&directory, &file, client).await,
-                DisksVerb::Remove { disk, .. } => remove(&directory, client, disk.find(&directory, &file)?).await,
+                DisksVerb::Remove { disk, .. } => {
+                    remove(&directory, &file, client, disk.find(&directory, &file)?).await
+                }
             },
         )
     }
@@ -239,11 +242,17 @@ async fn add(
     enrolment::report(directory, &file)
 }
 
-async fn remove(directory: &MachineDirectory, client: &Client, node: &MachineNode) -> Result<(), Failure> {
+async fn remove(
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    client: &Client,
+    node: &MachineNode,
+) -> Result<(), Failure> {
     if node.name.role != Role::Storage {
         return Err(Failure::new(Exit::Usage, format_args!("{} is no storage node", node.name))
             .hint("`dfs-cli leave` removes it with its machine"));
     }
+    original::check(file, node, &client.admin().nodes().await?)?;
     retire(client, &[node.name]).await?;
     directory.update(|file| file.nodes.retain(|known| known.name != node.name))?;
     directory.remove_identity(node.name)?;

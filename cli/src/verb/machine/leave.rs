@@ -7,12 +7,13 @@ use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::machine::directory::MachineArgs;
 use crate::machine::file::MachineFile;
+use crate::machine::original;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::{Client, ClientError};
-use dfs_core::id::Role;
+use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::JoinRefusal;
+use dfs_core::wire::metadata::{JoinRefusal, MetadataNodeInfo};
 
 const EXAMPLES: &str = "\
 Example:
@@ -26,7 +27,7 @@ pub struct LeaveArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only forget the cluster, because it no longer exists
+    /// Only forget the cluster, because it no longer exists, has removed this machine, or this is a clone
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -52,10 +53,9 @@ impl LeaveArgs {
         )?;
         let _lock = directory.lock()?;
         directory.forget(&file)?;
-        note(format_args!(
-            "{} has left the cluster, and its service ends; disable it: systemctl disable dfs",
-            file.name
-        ));
+        let done =
+            if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };
+        note(format_args!("{} {done}, and its service ends; disable it: systemctl disable dfs", file.name));
         for node in &file.nodes {
             let Some(mut data) = directory.data_of(node) else { continue };
             // Another cluster may give this machine the same number.
@@ -70,22 +70,25 @@ impl LeaveArgs {
 }
 
 async fn leave(client: &Client, file: &MachineFile) -> Result<(), Failure> {
-    let members = match client.admin().members().await {
-        // An earlier run or an administrator has removed the host.
-        Err(ClientError::Refused(Refusal::Revoked)) => return Ok(()),
-        members => members?,
-    };
-    let own = file
-        .nodes_of(Role::Metadata)
-        .map(|node| node.name)
-        .find(|own| members.iter().any(|member| member.node == own.id));
-    if let Some(own) = own.filter(|_| members.len() == 1) {
-        return Err(Failure::new(Exit::Refused, format_args!("{own} is the only metadata node"))
-            .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"));
+    let known = client.admin().nodes().await.map_err(|error| match error {
+        // The host may be removed, or only its key may be revoked while its nodes still have data.
+        ClientError::Refused(Refusal::Revoked) => {
+            Failure::new(Exit::Denied, "the key of this machine was revoked, so it cannot check that its data has moved").hint(
+                format_args!("add --force when `dfs-cli nodes` no longer lists it; an administrator can use `drain` and `nodes remove` with --host {}", file.name))
+        }
+        error => error.into(),
+    })?;
+    file.nodes.iter().try_for_each(|node| original::check(file, node, &known))?;
+    let is_member = |own: &NodeName| known.metadata.iter().any(|member| member.address.node == own.id);
+    let own = file.nodes_of(Role::Metadata).map(|node| node.name).find(is_member);
+    if let Some(own) = own {
+        check_majority(own, &known.metadata)?;
     }
     disks::retire(client, &file.nodes_of(Role::Storage).map(|node| node.name).collect::<Vec<_>>()).await?;
     if let Some(own) = own {
-        client.admin().remove_metadata_node(own.id).await?;
+        client.admin().remove_metadata_node(own.id).await.map_err(|error| {
+            Failure::from(error).hint("the storage nodes are removed already; see `dfs-cli status`, and run this again")
+        })?;
         note(format_args!(
             "removed {own}; it knew the signing key, so an administrator should run `dfs-cli certs rotate`"
         ));
@@ -94,5 +97,19 @@ async fn leave(client: &Client, file: &MachineFile) -> Result<(), Failure> {
         // The revocation can close the connection before the reply.
         Ok(()) | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Fails if the other members cannot do without `own`. The leader checks that too, but only after the disks are drained.
+fn check_majority(own: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
+    let voters = || members.iter().filter(|member| member.address.node != own.id && member.votes);
+    if members.len() == 1 {
+        Err(Failure::new(Exit::Refused, format_args!("{own} is the only metadata node"))
+            .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"))
+    } else if voters().filter(|member| member.responds()).count() <= voters().count() / 2 {
+        Err(Failure::new(Exit::Refused, format_args!("the metadata nodes would have no majority without {own}"))
+            .hint("start the others first; nothing was changed"))
+    } else {
+        Ok(())
     }
 }

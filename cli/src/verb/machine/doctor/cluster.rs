@@ -8,6 +8,7 @@ use crate::command::failure::Failure;
 use crate::machine::directory::{HOST, MachineDirectory};
 use crate::machine::file::MachineFile;
 use crate::machine::network::{self, PORT_DEFAULT};
+use crate::machine::original;
 use crate::view::moment::{span_ms, utc};
 use crate::view::node_list::names;
 use dfs_client::diagnosis::EXPIRY_WARNING;
@@ -125,6 +126,10 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
     let listed = client.admin().nodes().await;
     let alive = listed.iter().flat_map(|known| &known.storage).filter(|node| node.health == Health::Alive);
     nodes.extend(alive.map(|node| (Role::Storage, node.address)));
+    if let (Some(file), Ok(known)) = (machine, &listed) {
+        let elsewhere = file.nodes.iter().filter_map(|node| original::check(file, node, known).err());
+        findings.extend(elsewhere.map(|failure| Finding::failure("nodes", failure)));
+    }
     let own = machine.iter().flat_map(|file| &file.nodes).map(|node| node.name);
     findings.extend(nodes::check(listed, &own.filter(|name| name.role != Role::Gateway).collect::<Vec<_>>()));
     findings.push(ports_out(client, &nodes).await);

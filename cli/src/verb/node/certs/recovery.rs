@@ -13,6 +13,7 @@ use crate::view::moment::utc;
 use crate::view::node_list::names;
 use crate::view::output::{note, print};
 use clap::Args;
+use dfs_client::cluster::ClusterFile;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
@@ -34,7 +35,7 @@ const ROTATE_EXAMPLES: &str = "\
 Example:
   dfs-cli certs rotate --recovery-key recovery.key
 
-Do this after a metadata node was removed or stolen. Nodes and clients renew their certificates by themselves, also those that are off now. Open invitations stop working.";
+Do this after a metadata node was removed. For a stolen machine, first run `dfs-cli meta remove NODE` and `dfs-cli nodes remove --host NAME`: a rotation locks out no key that the cluster knows. Nodes and clients renew their certificates by themselves, also those that are off now. Open invitations stop working.";
 
 const ADMIN_EXAMPLES: &str = "\
 Example:
@@ -169,7 +170,13 @@ async fn check_renewable(client: &Client) -> Result<(), Failure> {
 impl AdminArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let (root, path) = (RecoveryKey::read(&self.recovery_key)?, self.file.prepare()?);
-        if path.symlink_metadata().is_ok() {
+        let earlier = ClusterFile::find(&path).ok().and_then(|file| file.identity().ok());
+        let is_obsolete = earlier.is_some_and(|earlier| {
+            earlier.root() == root.root()
+                && earlier.peer().name == self.name
+                && earlier.expires() <= world.wall_clock.now()
+        });
+        if path.symlink_metadata().is_ok() && !is_obsolete {
             return Err(own_client_file::exists(&path));
         }
         let key = OwnKey::generate(world);

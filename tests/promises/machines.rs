@@ -75,7 +75,11 @@ impl Site {
     }
 
     pub fn command(&self, machine: u8, line: &str) -> Command {
-        let mut command = executable();
+        self.command_of(executable(), machine, line)
+    }
+
+    /// Like [`Site::command`], with another build.
+    pub fn command_of(&self, mut command: Command, machine: u8, line: &str) -> Command {
         command.args(line.split_whitespace()).current_dir(self.path("")).env("HOME", self.path("home"));
         command
             .env("DFS_MACHINE", self.path(&format!("m{machine}")))

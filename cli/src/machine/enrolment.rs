@@ -7,6 +7,7 @@ use super::directory::{HOST, MachineDirectory};
 use super::disk::{DiskArgs, NamedPath, NewDirectory};
 use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
+use crate::command::build;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::view::output::note;
@@ -186,9 +187,16 @@ impl<'d> Enrolment<'d> {
         Ok(())
     }
 
-    /// Checks that the ports are free, and that the metadata leader can reach them.
-    pub async fn check_ports(&self, client: &Client, checks: CheckArgs) -> Result<(), Failure> {
+    /// Checks that the new nodes can run: their ports are free, this build has the format level of the cluster, and the metadata leader
+    /// can reach them.
+    pub async fn check_nodes(&self, client: &Client, checks: CheckArgs) -> Result<(), Failure> {
         self.check_free().await?;
+        // A gateway is a client, and those of the release before keep working.
+        if !self.udp_ports().is_empty() {
+            let level = client.joining().probe(Vec::new()).await?.level;
+            let unfit = |error| Failure::new(Exit::Refused, format_args!("cannot add nodes to the cluster: {error}"));
+            build::current().levels.check(level).map_err(unfit)?;
+        }
         if checks.no_port_check {
             return Ok(());
         }

@@ -174,10 +174,13 @@ fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
     (1..=2).for_each(|machine| site.start(machine));
     site.until_whole(1, 2);
 
+    let is_shown = || site.problems().contains(&"keys_unknown".to_owned());
+    assert!(is_shown());
     site.admin("certs rotate").fails(6, "would lock out storage-2");
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
-    wait_until("the cluster knows the key", || site.admin("certs list").stdout.contains("storage-2"));
+    wait_until("the cluster knows the key", || !is_shown());
     site.admin("certs rotate").succeeds();
+    site.run(2, "disks add b2 --same-disk").succeeds();
     site.put(1);
 }
 

@@ -1,7 +1,7 @@
 //! Tests `init`, `invite`, `join` and `leave`.
 
 use super::Site;
-use crate::cluster::{CommandResult, wait_until};
+use crate::cluster::{CommandResult, build, wait_until};
 use dfs_client::Invitation;
 use dfs_core::time::DAY_MS;
 use std::fs;
@@ -212,4 +212,17 @@ fn inviting_a_user_with_the_name_of_an_administrator_warns() {
     site.admin(&format!("join {} --client-file bob.toml", site.invite("admin bob"))).succeeds();
     let warns = |line| site.admin(line).succeeds().stderr.contains("warning: an administrator is called");
     assert_eq!(["invite user admin", "users add bob", "invite user alice"].map(warns), [true, true, false]);
+}
+
+#[test]
+fn a_build_that_is_too_old_does_not_join_and_uses_up_no_invitation() {
+    let site = Site::new();
+    let newer = |machine, line: &str| site.command_of(build(env!("CARGO_BIN_EXE_dfs-next-release")), machine, line);
+    CommandResult::run(newer(1, &format!("init --data a1 {}", site.host(1)))).succeeds();
+    site.start_as(1, newer(1, "serve"));
+    site.until_whole(1, 1);
+    let join = format!("join {} --data a2 {}", site.invite("storage"), site.host(2));
+    site.run(2, &join).fails(6, "install a newer release");
+    assert!(!site.path("m2/host.key").exists() && !site.path("a2").exists());
+    CommandResult::run(newer(2, &join)).succeeds();
 }

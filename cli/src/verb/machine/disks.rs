@@ -235,7 +235,7 @@ async fn add(
             "nothing to add; for a new disk in the place of an old one, use `dfs-cli disks replace`. This machine has:",
         );
     } else {
-        enrolment.check_ports(client, checks).await?;
+        enrolment.check_nodes(client, checks).await?;
         file = enrolment.complete(world, client).await?;
         note(format_args!("{} now has:", file.name));
     }

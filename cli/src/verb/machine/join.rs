@@ -168,7 +168,7 @@ impl JoinArgs {
                 .hint("add disks with `dfs-cli disks add`"));
         }
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
-        enrolment.check_ports(&client, self.checks).await?;
+        enrolment.check_nodes(&client, self.checks).await?;
         let file = enrolment.complete(world, &client).await?;
         client.close().await;
         note(format_args!("joined the cluster {} as {}:", file.cluster, file.name));

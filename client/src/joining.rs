@@ -9,7 +9,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
     InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder, ListHolders,
-    ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, SetIssuer,
+    ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, RevokeIssuers, SetIssuer,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
@@ -156,9 +156,7 @@ impl Joining<'_> {
             }
             sleep(ROTATION_POLL).await;
         }
-        for earlier in self.issuers().await?.iter().take_while(|known| known.id != issuer.id) {
-            admin.revoke_key(earlier.id).await?;
-        }
+        self.0.leader.ask(&RevokeIssuers { before: issuer.id }, Subject::Cluster).await?;
         Ok(Vec::new())
     }
 }

@@ -160,6 +160,13 @@ pub struct SetIssuer {
     pub key: PrivateKey,
 }
 
+/// Revokes all issuers before one, also those that recoveries have lost. Returns the keys that it has revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokeIssuers {
+    /// The first issuer that stays valid.
+    pub before: KeyId,
+}
+
 /// An intermediate authority of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuerInfo {

@@ -133,8 +133,9 @@ crate::requests! {
         107 list_issuers    ListIssuers              => Vec<IssuerInfo>   [Admin]            Admin;
         108 list_holders    ListHolders              => Vec<(KeyId, KeyHolder)> [Admin]      Admin;
         109 remove_host     Once<RemoveHost>         => ()                [Admin, Host]      Admin;
-        // Only the trial format level has this one.
-        110 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
+        110 revoke_issuers  RevokeIssuers            => Vec<KeyId>        [Admin]            Admin;
+        // Only the trial format level has this one. Releases contain it, so no other request can get its number.
+        111 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

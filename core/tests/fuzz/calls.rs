@@ -19,5 +19,5 @@ calls! {
     Once<DeleteObjects>, Once<ChangeObject>, Once<CreateMultipart>, Once<CompleteMultipart>, Once<AbortMultipart>,
     ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
     Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
-    ListHolders, Once<RemoveHost>,
+    ListHolders, Once<RemoveHost>, RevokeIssuers,
 }

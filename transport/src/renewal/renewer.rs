@@ -8,8 +8,11 @@ use crate::endpoint::{BindError, Endpoint};
 use crate::exchange::CallError;
 use crate::identity::IdentityError;
 use crate::leader::{MetadataLeader, Patience};
+use crate::peers::{ConnectionClass, Destination};
 use dfs_core::backoff::Backoff;
+use dfs_core::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, RenewCertificate};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -18,8 +21,8 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one renewal searches for the leader.
 const CALL_WITHIN: Duration = Duration::from_secs(3);
-/// The pause after each renewal, which grows while they fail.
-const BACKOFF: Backoff = Backoff::new(500, 60_000);
+/// The pause after each renewal, which grows while they fail. It stays short, because a node whose issuer is revoked cannot work.
+const BACKOFF: Backoff = Backoff::new(500, 4_000);
 
 /// Why a certificate was not renewed.
 #[derive(Debug, thiserror::Error)]
@@ -94,11 +97,33 @@ impl Renewer {
         let leader =
             MetadataLeader::new(own.clone(), members.chain(self.seeds.clone()).collect(), Patience::only(CALL_WITHIN));
         let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
-        let renewed = leader.call(&request, |_| CALL_WITHIN).await;
+        let renewed = match self.ask_members(&own, &request).await {
+            Some(chain) => Ok(chain),
+            None => leader.call(&request, |_| CALL_WITHIN).await,
+        };
         drop(leader);
         let installed = async { Ok(self.install(renewed?).await?) }.await;
         own.close().await;
         installed
+    }
+
+    /// For a metadata node that has missed a rotation: asks all other members at once. They may have no leader without its vote.
+    async fn ask_members(&self, own: &Endpoint, request: &RenewCertificate) -> Option<CertificateChain> {
+        let identity = self.endpoint.credentials();
+        if identity.peer().role != Role::Metadata || !identity.is_superseded() {
+            return None;
+        }
+        let (peers, deadline) = (&own.peers(), Instant::now() + CALL_WITHIN);
+        let mut calls = FuturesUnordered::new();
+        for other in self.endpoint.members().into_iter().filter(|member| Some(member.node) != identity.peer().node()) {
+            let to = Destination { address: other.address, role: Role::Metadata, node: Some(other.node) };
+            calls.push(async move { peers.call(&to, ConnectionClass::Control, request, deadline).await });
+        }
+        loop {
+            if let Ok(chain) = calls.next().await? {
+                return Some(chain);
+            }
+        }
     }
 
     /// Uses this certificate for all new connections, and saves it.

@@ -10,7 +10,7 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, CertificateChain, Decision, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined,
     KeyHolder, ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost,
-    RemoveMetadataNode, RenewCertificate, RevokeInvitation, Revoked, SetIssuer, SetNodeMode,
+    RemoveMetadataNode, RenewCertificate, RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use dfs_engine::raft::StateView;
 use dfs_transport::authority::Issuer;
@@ -44,6 +44,7 @@ impl NamespaceArguments {
             ProbePorts::METHOD => respond(inbound, |request, _| self.probe(request, sender)).await,
             RenewCertificate::METHOD => respond(inbound, |request, _| self.renew_certificate(request, sender)).await,
             Once::<SetIssuer>::METHOD => respond(inbound, |request, _| self.set_issuer(request, client)).await,
+            RevokeIssuers::METHOD => respond(inbound, |request, _| self.revoke_issuers(request, client)).await,
             ListIssuers::METHOD => respond(inbound, |ListIssuers {}, _| raft.read(|view| meta::issuers(view))).await,
             ListHolders::METHOD => {
                 respond(inbound, |ListHolders { after }, _| raft.read(move |view| meta::holders(view, after))).await;
@@ -238,6 +239,13 @@ impl NamespaceArguments {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
         self.record(client, request, move |by, ()| vec![Decision::IssuerSet { by, key }]).await
+    }
+
+    async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
+        let decisions = |by: String, keys: &Vec<KeyId>| {
+            keys.iter().map(|&key| Decision::KeyRevoked { by: by.clone(), key }).collect()
+        };
+        self.record(client, request, decisions).await
     }
 
     async fn remove_host(&self, request: Once<RemoveHost>, sender: Sender, client: &Caller) -> Result<(), Refusal> {

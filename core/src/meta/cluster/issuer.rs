@@ -3,13 +3,13 @@
 //! Whoever has the key of an earlier issuer can forge certificates, but cannot use the private keys of the holders. So a renewal
 //! depends on the record of its key, and on nothing that the old certificate says.
 
-use super::revocation::is_revoked;
+use super::revocation::{is_revoked, revoke};
 use crate::id::{History, KeyId, NodeId, Role};
 use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
 use crate::meta::state::{HOLDERS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, Revoked, SetIssuer};
+use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer};
 use crate::refusal::Refusal;
 
 /// Replaces the issuer. The leader has checked its certificate.
@@ -26,6 +26,21 @@ pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), Metadata
     tx.put(ISSUER, (), &IssuerRecord { certificate, history, issuers });
     tx.put(SECRETS, (), &SecretRecord { issuer: Some(key), ..SecretRecord::read(&tx.state)? });
     Ok(())
+}
+
+/// Ends a rotation. Does nothing if a later rotation has ended first.
+pub fn revoke_earlier(tx: &mut Transaction<'_>, command: &RevokeIssuers) -> Result<Vec<KeyId>, MetadataError> {
+    let mut earlier: Vec<KeyId> = issuers(&tx.state)?.iter().map(|issuer| issuer.id).collect();
+    let Some(place) = earlier.iter().position(|id| *id == command.before) else { return Ok(Vec::new()) };
+    earlier.truncate(place);
+    for id in &earlier {
+        revoke(tx, &Revoked::Key(*id))?;
+    }
+    let history = ISSUER.referred(&tx.state, ())?.history;
+    if history != History::default() {
+        revoke(tx, &Revoked::IssuersBefore(history))?;
+    }
+    Ok(earlier)
 }
 
 /// Notes that a removed metadata node knows the keys of all issuers so far.

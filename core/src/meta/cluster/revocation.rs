@@ -4,10 +4,9 @@
 //! Removed storage nodes are not in it: their records bar them.
 
 use super::issuer;
-use crate::id::{History, KeyId};
+use crate::id::KeyId;
 use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
-use crate::meta::record::IssuerRecord;
-use crate::meta::state::{ISSUER, REVOCATIONS, REVOKED, Transaction};
+use crate::meta::state::{REVOCATIONS, REVOKED, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{JoinRefusal, Revoked};
 use crate::refusal::Refusal;
@@ -51,7 +50,6 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
 }
 
 /// Revokes a key, unless that could leave no admin. Of two admins who revoke each other at once, one remains.
-/// The key of a replaced issuer is revoked together with all issuers that recoveries may have lost.
 pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Result<bool, MetadataError> {
     let CheckedRevokeKey { key, sender } = *command;
     if is_revoked(&tx.state, &Revoked::Key(sender))? {
@@ -59,13 +57,8 @@ pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Resul
     }
     if key == sender {
         return Err(Refusal::OwnAccess.into());
-    }
-    if let Some(IssuerRecord { history, issuers, .. }) = tx.get(ISSUER, ())? {
-        if issuers.last().is_some_and(|issuer| issuer.id == key) {
-            return Err(JoinRefusal::IssuerInUse.into());
-        } else if history != History::default() && issuers.iter().any(|issuer| issuer.id == key) {
-            revoke(tx, &Revoked::IssuersBefore(history))?;
-        }
+    } else if issuer::issuers(&tx.state)?.last().is_some_and(|issuer| issuer.id == key) {
+        return Err(JoinRefusal::IssuerInUse.into());
     }
     revoke(tx, &Revoked::Key(key))
 }

@@ -37,6 +37,7 @@ impl Command {
             | Command::RevokeInvitation(_)
             | Command::Enrol(_)
             | Command::RemoveHost(_)
+            | Command::RevokeIssuers(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
             | Command::RemoveUser(_)

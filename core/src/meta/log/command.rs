@@ -9,7 +9,7 @@
 //! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
 use crate::format::FormatLevel;
-use crate::id::{Incarnation, InodeId, SessionId};
+use crate::id::{Incarnation, InodeId, KeyId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::{bucket, bucket_setting, grant, key, lost_claim, user};
@@ -52,8 +52,8 @@ use crate::model::{
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, Home, ImportKeySecret, KeySecret, ListEntry,
     MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged,
     PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
-    RevokeAccessKey, RevokeInvitation, SetAttributes, SetBucketLimit, SetClaim, SetIssuer, SetMembership, SetNodeMode,
-    SetNote, SetQuota, SetReplication, StoredObject,
+    RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit, SetClaim, SetIssuer,
+    SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
 };
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
@@ -201,6 +201,7 @@ commands! {
     repeatable RevokeInvitation => bool,           invitation::revoke;
     repeatable Enrol           => Enrolment,       host::enrol;
     once       RemoveHost      => (),              host::remove;
+    repeatable RevokeIssuers   => Vec<KeyId>,      issuer::revoke_earlier;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -346,6 +347,7 @@ impl fmt::Display for Command {
             Command::AddInvitation(AddInvitation { info, .. }) => {
                 write!(f, "add the invitation {} for {} ({} uses)", info.key, info.role, info.uses)
             }
+            Command::RevokeIssuers(RevokeIssuers { before }) => write!(f, "revoke the issuers before {before}"),
             Command::RevokeInvitation(RevokeInvitation { key }) => write!(f, "revoke the invitation {key}"),
             Command::Enrol(Enrol { sender, holder, nodes, .. }) => {
                 write!(f, "enrol the key {holder} and {} nodes for the key {sender}", nodes.len())

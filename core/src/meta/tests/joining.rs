@@ -3,8 +3,8 @@
 use super::*;
 use crate::id::{KeyId, Role};
 use crate::model::{
-    InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost, RevokeInvitation, Revoked,
-    SetIssuer, SetNodeMode,
+    InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost, RevokeInvitation,
+    RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use crate::quorum::WriteQuorum;
 use crate::time::WallTime;
@@ -125,7 +125,8 @@ fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
         [1, 2, 3].map(|id| is_replaced(&machine.state, key(id), Default::default()).unwrap()),
         [true, false, false]
     );
-    revoke(&mut machine, 1).unwrap();
+    assert_eq!(machine.apply(RevokeIssuers { before: key(2) }), Ok(vec![key(1)]));
+    assert_eq!(machine.apply(RevokeIssuers { before: key(1) }), Ok(Vec::new()), "an earlier rotation ends late");
     assert_eq!((exposed(&machine), query(signing_issuer(&machine.state))), (vec![false], Ok(issuer(2))));
     assert_eq!(machine.once(issuer(1)), Err(JoinRefusal::ForeignIssuer.into()));
 }

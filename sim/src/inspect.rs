@@ -22,14 +22,15 @@ use crate::verdict::Failure;
 use dfs_core::checksum::Digest;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId};
 use dfs_core::meta::KnownChunk;
-use dfs_engine::chunk_store::inspect::{RecordKey, StoredRecord, indexed, records, segment_path};
+use dfs_engine::chunk_store::inspect::{self, RecordKey, StoredRecord, VerifiedSums, indexed, segment_path};
 use dfs_engine::chunk_store::record::Layout;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
 use state_tables::TableReader;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use store_reader::StoreReader;
 
@@ -38,6 +39,11 @@ const INDEX_STORE: &str = "chunks";
 
 /// Name of the check that every disk and store can be read.
 const READABLE: &str = "data-is-readable";
+
+thread_local! {
+    /// The chunks of this run that were hashed. Hashing every replica at every inspection took a quarter of the time.
+    static VERIFIED: RefCell<VerifiedSums> = RefCell::default();
+}
 
 /// A node and the data of its machine.
 #[derive(Clone, Debug)]
@@ -257,6 +263,10 @@ impl fmt::Debug for Inspector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inspector").field("view", &self.view).finish_non_exhaustive()
     }
+}
+
+fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+    VERIFIED.with_borrow_mut(|verified| inspect::records(disk, verified))
 }
 
 fn unreadable(what: &str, error: impl Display) -> Failure {

@@ -14,8 +14,9 @@ use super::record::{Header, Trailer};
 use super::scan::{Condition, Scan, Seen};
 use super::segment::{DIRECTORY, Segments};
 use crate::disk::{Disk, DiskFile};
-use dfs_core::checksum::{ChunkHasher, Digest};
+use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::ClusterIdentity;
+use std::collections::BTreeMap;
 use std::io;
 
 /// Maximum number of payload bytes that are read from a segment file at once.
@@ -61,6 +62,11 @@ pub enum RecordCondition {
     Dead,
 }
 
+/// Checksums whose CRCs and SHA-256s were found to be of the same bytes. The payload of further records with these checksums is only
+/// compared with the CRCs. There is one entry for each different chunk.
+#[derive(Debug, Default)]
+pub struct VerifiedSums(BTreeMap<Digest, ChunkSums>);
+
 impl StoredRecord {
     /// Returns the chunk's checksum if the record is complete and undamaged.
     #[must_use]
@@ -102,13 +108,13 @@ pub fn segments(disk: &dyn Disk) -> io::Result<Vec<u32>> {
 ///
 /// # Errors
 /// The disk cannot be read, or the file `STORE` is damaged.
-pub fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+pub fn records(disk: &dyn Disk, verified: &mut VerifiedSums) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     let Some(owner) = owner(disk)? else { return Ok(records) };
     for segment in segments(disk)? {
         let file = disk.open(&segment_path(segment), false)?;
         let mut reader = SegmentReader::new(&*file, owner.owner, Position { segment, offset: 0 })?;
-        while let Some(record) = reader.next_record()? {
+        while let Some(record) = reader.next_record(verified)? {
             records.push(record);
         }
     }
@@ -135,10 +141,10 @@ impl<'f> SegmentReader<'f> {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn next_record(&mut self) -> io::Result<Option<StoredRecord>> {
+    pub fn next_record(&mut self, verified: &mut VerifiedSums) -> io::Result<Option<StoredRecord>> {
         let Seen::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
         let condition = match condition {
-            Condition::Whole(checksum) if self.fits_its_tree(&header)? => RecordCondition::Whole(checksum),
+            Condition::Whole(checksum) if self.fits_its_tree(&header, verified)? => RecordCondition::Whole(checksum),
             Condition::Whole(checksum) | Condition::Damaged(checksum) => RecordCondition::Damaged(checksum),
             Condition::Unsealed => RecordCondition::Unsealed,
             Condition::Unreadable => RecordCondition::Unreadable,
@@ -151,8 +157,15 @@ impl<'f> SegmentReader<'f> {
 
     /// Returns true if the payload matches the SHA-256 checksums in the record's trailer. If only the CRCs match, the
     /// stored bytes are not those that were verified when they arrived.
-    fn fits_its_tree(&self, header: &Header) -> io::Result<bool> {
+    fn fits_its_tree(&self, header: &Header, verified: &mut VerifiedSums) -> io::Result<bool> {
         let layout = &header.layout;
+        let mut trailer = vec![0; layout.trailer_bytes()];
+        let filled = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
+        let Some(trailer) = Trailer::decode(&trailer[..filled], layout.payload_length) else { return Ok(false) };
+        let checksum = trailer.sums.checksum();
+        if verified.0.get(&checksum) == Some(&trailer.sums) {
+            return Ok(true);
+        }
         let (mut at, end) = (u64::from(layout.payload_offset), layout.trailer_offset());
         let mut hasher = ChunkHasher::new();
         let mut window = vec![0; WINDOW_BYTES.min(layout.payload_length as usize)];
@@ -165,10 +178,9 @@ impl<'f> SegmentReader<'f> {
             hasher.update(&window[..filled]);
             at += filled as u64;
         }
-        let mut trailer = vec![0; layout.trailer_bytes()];
-        let filled = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
-        let trailer = Trailer::decode(&trailer[..filled], layout.payload_length);
-        Ok(trailer.is_some_and(|trailer| trailer.sums == hasher.finish()))
+        let fits = trailer.sums == hasher.finish();
+        verified.0.extend(fits.then_some((checksum, trailer.sums)));
+        Ok(fits)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the chunk records of a storage node. Its files, the segments, are read again only where they have changed.
 
-use super::{InspectedNode, RecordKey, StorageNodeView};
+use super::{InspectedNode, RecordKey, StorageNodeView, VERIFIED};
 use crate::disk::{DurableDisk, DurableFile, JournalPosition};
 use crate::verdict::Failure;
 use dfs_engine::chunk_store::inspect::{Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments};
@@ -113,7 +113,7 @@ impl Segment {
                 Some(reader) => reader,
                 none => none.insert(SegmentReader::new(&self.file, owner, from)?),
             };
-            let Some(record) = reader.next_record()? else { break };
+            let Some(record) = VERIFIED.with_borrow_mut(|verified| reader.next_record(verified))? else { break };
             self.records.push(FoundRecord { from: at, record });
             new_records.push(record);
             at = record.end;

@@ -10,6 +10,10 @@ use dfs_core::id::{ClusterId, Epoch};
 use dfs_core::token::StoreKey;
 use dfs_transport::world::World;
 use std::io::IoSlice;
+
+fn records(disk: &dyn Disk) -> io::Result<Vec<StoredRecord>> {
+    super::records(disk, &mut VerifiedSums::default())
+}
 use std::sync::Arc;
 
 const SIZE: u32 = 70_000;
@@ -87,7 +91,10 @@ async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
     };
     writer.write(Bytes::from(content(8, SIZE))).await.unwrap();
     writer.seal(&sums).await.unwrap();
-    let record = *records(&*disk).unwrap().last().unwrap();
+    // Another replica has the right bytes.
+    let mut verified =
+        VerifiedSums([(sums.checksum(), ChunkSums { crcs: vec![0; sums.crcs.len()], ..sums.clone() })].into());
+    let record = *super::records(&*disk, &mut verified).unwrap().last().unwrap();
     assert_eq!((record.key.chunk, record.condition), (chunk(8), RecordCondition::Damaged(sums.checksum())));
 }
 

@@ -56,7 +56,7 @@ fn chunk_records_survive_fuzzing() {
         }
         disk.open(&segment::path(0), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
 
-        let found = match inspect::records(&*disk) {
+        let found = match inspect::records(&*disk, &mut Default::default()) {
             Err(error) if error.kind() == ErrorKind::Unsupported => return false,
             found => found.unwrap(),
         };

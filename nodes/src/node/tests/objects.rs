@@ -245,7 +245,10 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
         build: Default::default(),
         machine: None,
     };
-    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new()).await.unwrap().unwrap();
+    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new(), None)
+        .await
+        .unwrap()
+        .unwrap();
     let metadata = cluster.start(settings).await;
     let (admin, gateway) = (connect(&cluster, Role::Admin, "root"), connect(&cluster, Role::Gateway, "1"));
     for key in &keys {

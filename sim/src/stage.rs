@@ -113,6 +113,15 @@ impl<'s> Stage<'s> {
         self.user.shared.tally.recovery("whole", took);
     }
 
+    /// Checks the invariants on all data, also on the indexes of the storage nodes.
+    pub async fn inspect_everything(&self) {
+        let inspect = async {
+            self.cluster().check_invariants(&self.user.shared.oracle, InspectionDepth::Everything)?;
+            Ok(())
+        };
+        self.step("inspect all data", inspect).await;
+    }
+
     /// Runs one step, then checks its time limit and all invariants. `sentence` describes the step in the trace and in
     /// failures.
     async fn step<T>(&self, sentence: impl Display, step: impl Future<Output = Result<T, AnyError>>) -> T {

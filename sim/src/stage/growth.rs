@@ -58,7 +58,7 @@ impl Stage<'_> {
             Ok(())
         };
         let both = async {
-            tokio::try_join!(try_join_all(SIZES.map(|size| write(size))), grow)?;
+            tokio::try_join!(try_join_all(SIZES.map(&write)), grow)?;
             wait_until_replicated(&self.cluster(), self.user).await
         };
         self.step("add the other disks during uploads", both).await;

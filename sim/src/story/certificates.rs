@@ -44,8 +44,11 @@ async fn three_years(stage: &Stage<'_>) {
         stage.recover(node).await;
     }
     stage.until_whole().await;
-    for year in 1..=3 {
-        stage.pass_days(270).await;
+    for year in 2..=3 {
+        // These outages begin at other ages of the certificates.
+        stage.pass_days(215).await;
+        stage.inject(Stop, Storage(year)).await;
+        stage.pass_days(183).await;
         // Open connections would hide a certificate that new ones refuse.
         stage.blackout().await;
         stage.recover_all().await;

@@ -167,19 +167,23 @@ async fn hole_in_a_segment(stage: &Stage<'_>) {
 }
 
 async fn checkpoint(stage: &Stage<'_>) {
-    stage.upload("warm", kib(100)).await;
-    stage.inject(SlowDisk, AllStorage).await;
-    let upload = stage.upload("a", mib(24)).spawn();
-    // Each node saves a checkpoint ten seconds after its start.
-    stage.wait(milliseconds(10_500)).await;
-    for node in [1, 2, 3] {
-        stage.inject(PowerCut, Storage(node)).await;
-        stage.recover(Storage(node)).await;
-        stage.wait(milliseconds(800)).await;
+    for name in ["a", "b", "c"] {
+        // Each node saves a checkpoint ten seconds after its start. The upload is under way then.
+        stage.inject(PowerCut, AllStorage).await;
+        stage.recover(AllStorage).await;
+        stage.wait(seconds(9)).await;
+        stage.inject(SlowDisk, AllStorage).await;
+        let upload = stage.upload(name, mib(6)).spawn();
+        stage.wait(milliseconds(1_600)).await;
+        for node in [1, 2, 3] {
+            stage.inject(PowerCut, Storage(node)).await;
+            stage.recover(Storage(node)).await;
+            stage.wait(milliseconds(300)).await;
+        }
+        upload.await;
+        // Later, the inventory and repair would hide a copy that the index lacks.
+        stage.inspect_everything().await;
     }
-    upload.await;
-    stage.until_whole().await;
-    stage.read_back("a").await;
 }
 
 async fn repeated_deletion(stage: &Stage<'_>) {

@@ -170,8 +170,13 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
         cluster.directories.insert(id, (tempfile::tempdir().unwrap(), MemoryStores::default()));
         cluster.start_node(id, ([127, 0, 0, 1], 0).into()).await;
         let node = NodeAddress { node: id, address: cluster.nodes[&id].address };
-        let leader = cluster.leader().await;
-        cluster.nodes[&leader].raft.add_member(node).await.unwrap();
+        for tries in 1.. {
+            let leader = cluster.leader().await;
+            // On a busy machine, the leader can change at any time.
+            let Err(refusal) = cluster.nodes[&leader].raft.add_member(node).await else { break };
+            assert!(refusal.is_retryable() && tries < 100, "{refusal}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
         cluster.wait_for_votes().await;
     }
     cluster.write(register(2)).await;

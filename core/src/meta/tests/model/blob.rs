@@ -204,10 +204,10 @@ impl Model {
         if chunk.length == 0 || chunk.length > CHUNK {
             return Err(Refusal::BadReport);
         }
-        self.check_nodes(&nodes)?;
         if chunk.holders.iter().collect::<BTreeSet<_>>().len() < QUORUM {
             return Err(Refusal::CopiesLost);
         }
+        self.check_nodes(&nodes)?;
         let request = CreateUpload::new(create_request(u128::MAX, "small"), Vec::new(), RANDOM);
         let groups = vec![Group(BTreeMap::from([(1, nodes)]))];
         let mut upload = Upload { request, is_open: false, groups, chunks: BTreeMap::new() };

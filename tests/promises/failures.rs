@@ -47,7 +47,9 @@ pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
 #[test]
 fn damaged_data_is_never_returned_and_another_replica_is_read() {
     let cluster = Cluster::start(1, 3);
-    let content = bytes(300_000, 28);
+    // A read starts repair, so the file that loses all its copies is another one.
+    let (lost, content) = (bytes(300_000, 280), bytes(300_000, 28));
+    cluster.put_replicated("lost", &lost);
     cluster.put_replicated("file", &content);
     let pattern = &content[150_000..150_032];
     assert_eq!(flip_bits(&cluster, "storage-1", pattern), 1);
@@ -55,10 +57,12 @@ fn damaged_data_is_never_returned_and_another_replica_is_read() {
     for _ in 0..3 {
         assert!(cluster.get("file") == content);
     }
-    assert_eq!(flip_bits(&cluster, "storage-3", pattern), 1);
+    for node in ["storage-1", "storage-2", "storage-3"] {
+        assert_eq!(flip_bits(&cluster, node, &lost[150_000..150_032]), 1);
+    }
     let scratch = cluster.scratch();
     let file = scratch.path().join("copy");
-    cluster.download("file", &file).fails(7, "1:0");
+    cluster.download("lost", &file).fails(7, "1:0");
     assert!(!file.exists());
 }
 

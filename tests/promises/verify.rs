@@ -49,7 +49,6 @@ fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     let of_a = holders(&cluster, "d/a");
     let emptied = *holders(&cluster, "d/b").first().expect("a holder");
     let damaged = *of_a.iter().find(|node| **node != emptied).expect("another holder");
-    assert_eq!(flip_bits(&cluster, &format!("storage-{damaged}"), &content[150_000..150_032]), 1);
     let node = format!("storage-{emptied}");
     cluster.launcher(&["stop", &node]).succeeds();
     for lost in ["segments", "stores"] {
@@ -58,6 +57,8 @@ fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     std::fs::rename(cluster.data(&node).join("older-stores"), cluster.data(&node).join("stores")).unwrap();
     cluster.launcher(&["restart", &node]).succeeds();
     wait_until("the emptied node is alive", || health(&cluster, emptied) == "alive");
+    // The damage comes last, because the nodes also find it by themselves.
+    assert_eq!(flip_bits(&cluster, &format!("storage-{damaged}"), &content[150_000..150_032]), 1);
 
     let (code, report) = verify_all(&cluster);
     let missing = 1 + u64::from(of_a.contains(&emptied));

@@ -169,12 +169,14 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
 }
 
 /// Records a key, and makes it one of the host that its certificate names. So a machine returns after a recovery has lost its
-/// record, or after it has lost its keys. A key that is replaced can no longer be renewed.
+/// record, or after it has lost its keys. A key that is replaced never becomes that of its host again.
 pub fn record_holder(
     tx: &mut Transaction<'_>,
     RecordHolder { key, holder }: &RecordHolder,
 ) -> Result<(), MetadataError> {
-    if HOLDERS.contains(&tx.state, *key)? {
+    if revocation::is_revoked(&tx.state, &Revoked::Key(*key))? {
+        return Err(Refusal::Revoked.into());
+    } else if HOLDERS.contains(&tx.state, *key)? {
         return Ok(());
     }
     if let Some(name) = &holder.host {
@@ -187,7 +189,11 @@ pub fn record_holder(
             if HOLDERS.referred(&tx.state, replaced)? != *holder {
                 return Err(JoinRefusal::NameInUse.into());
             }
-            tx.delete(HOLDERS, replaced);
+            // The key of a metadata node has signed the revocations that storage nodes return after a recovery. So it stays valid
+            // until an operator revokes it, and keeps its record, so that it is listed and not recorded again.
+            if holder.role != Role::Metadata {
+                retire_key(tx, replaced)?;
+            }
         } else if host.nodes.len() > HOST_NODES_MAX {
             return Err(JoinRefusal::TooManyNodes.into());
         }
@@ -268,9 +274,14 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
         }
     }
     for key in host.nodes.into_values().chain(host.key) {
-        revocation::revoke(tx, &Revoked::Key(key))?;
-        tx.delete(HOLDERS, key);
+        retire_key(tx, key)?;
     }
     tx.delete(HOSTS, name.clone());
+    Ok(())
+}
+
+fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
+    revocation::revoke(tx, &Revoked::Key(key))?;
+    tx.delete(HOLDERS, key);
     Ok(())
 }

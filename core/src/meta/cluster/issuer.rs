@@ -7,7 +7,7 @@ use super::revocation::{is_revoked, revoke};
 use crate::id::{History, KeyId, NodeId, Role};
 use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
-use crate::meta::state::{HOLDERS, ISSUER, NODES, SECRETS, Transaction};
+use crate::meta::state::{HOLDERS, HOSTS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer};
 use crate::refusal::Refusal;
@@ -90,11 +90,16 @@ pub fn is_replaced(view: &dyn StateReader, own: KeyId, made_in: History) -> Resu
 /// Returns for whom a key may be certified again.
 ///
 /// # Errors
-/// [`JoinRefusal::UnknownKey`], [`Refusal::Revoked`], [`Refusal::NodeRemoved`].
+/// [`JoinRefusal::UnknownKey`], [`Refusal::NodeRemoved`], and [`Refusal::Revoked`], also for a key that its host has replaced.
 pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder, MetadataError> {
     let holder = HOLDERS.get(view, key)?.ok_or(JoinRefusal::UnknownKey)?;
     let is_user = matches!(holder.role, Role::Client | Role::Admin);
     if is_revoked(view, &Revoked::Key(key))? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))? {
+        return Err(Refusal::Revoked.into());
+    }
+    if let (Role::Metadata, Some(name)) = (holder.role, &holder.host)
+        && HOSTS.get(view, name.clone())?.is_none_or(|host| host.nodes.values().all(|current| *current != key))
+    {
         return Err(Refusal::Revoked.into());
     }
     if let Some(node) = holder.node().filter(|node| node.role == Role::Storage)

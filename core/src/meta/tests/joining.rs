@@ -148,8 +148,19 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
     record(&mut machine, 31, Role::Storage, "7").unwrap();
     assert_eq!(query(renewable_holder(&machine.state, key(11))), Err(JoinRefusal::UnknownKey.into()));
     assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UnknownHost.into()));
+
+    // Somebody finds the lost keys.
+    assert_eq!(record(&mut machine, 10, Role::Host, "3"), Err(Refusal::Revoked));
+    assert_eq!(record(&mut machine, 11, Role::Storage, "7"), Err(Refusal::Revoked));
+    for id in [14, 34, 14] {
+        record(&mut machine, id, Role::Metadata, "2").unwrap();
+    }
+    assert_eq!(query(renewable_holder(&machine.state, key(14))), Err(Refusal::Revoked));
+    assert!(!is_revoked(&machine.state, &Revoked::Key(key(14))).unwrap(), "its signatures must stay valid");
+    assert!([30, 31, 34].iter().all(|id| renewable_holder(&machine.state, key(*id)).is_ok()));
+
     machine.once(RemoveHost { name: "oak".into() }).unwrap();
-    assert!([12, 30, 31].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
+    assert!([12, 30, 31, 34].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
 }
 
 #[test]

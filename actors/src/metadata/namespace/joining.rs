@@ -201,10 +201,11 @@ impl NamespaceArguments {
             Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::renewable_holder(view, sender.key)?))
         };
         let is_superseded = self.endpoint.validator().check_certificate(&shown) == Err(CertificateFault::Superseded);
-        let (issuer, holder) = match self.raft.read_local(find).await {
+        let local = if is_superseded { self.raft.read_local(find).await.ok() } else { None };
+        let (issuer, holder) = match local {
             // There may be no leader without the vote of a member that has missed a rotation. A member that was removed before the
             // rotation gains nothing: this state has both changes.
-            Ok((issuer, holder)) if is_superseded && holder.role == Role::Metadata => (issuer, holder),
+            Some((issuer, holder)) if holder.role == Role::Metadata => (issuer, holder),
             _ => match self.raft.read(find).await {
                 Err(Refusal::Join(JoinRefusal::UnknownKey)) if shown.issuers.is_empty() => {
                     let PeerIdentity { role, name, .. } = shown.peer.clone();

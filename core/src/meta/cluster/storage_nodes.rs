@@ -27,8 +27,8 @@ impl StorageNodes {
     /// Fails if the state cannot be read.
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
         let nodes = query::all_nodes(view)?;
-        let domains = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
-        let staying = nodes.iter().filter(|record| record.mode.stays()).map(|record| record.location.domains());
+        let domains: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let staying = nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
         let staying_hosts = DomainKind::Host.count(&staying.collect::<Vec<_>>());
         let secret = query::token_secret(view)?;
         let key = |&NodeRecord { node, store, mode, .. }| {

@@ -67,7 +67,8 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
     let mask = mask_for(payload);
     let mut group = vec![0; HEADER_BYTES];
     group.reserve_exact(group_bytes(payload.len()) - HEADER_BYTES);
-    group.extend(masked(payload, mask));
+    group.extend_from_slice(payload);
+    apply_mask(&mut group[HEADER_BYTES..], mask);
     let checksum = crc32c(&group[HEADER_BYTES..]);
     let length = u32::try_from(payload.len()).expect("a group is far smaller than 4 GiB");
     group[..4].copy_from_slice(&MAGIC);
@@ -110,7 +111,8 @@ pub(super) fn read(segment: &[u8], offset: usize) -> Found {
     let Some(group) = rest.get(..group_bytes(length)) else { return Found::Damaged };
     let payload = &group[HEADER_BYTES..HEADER_BYTES + length];
     if crc32c(payload) == found.checksum {
-        let payload = masked(payload, found.mask).collect();
+        let mut payload = payload.to_vec();
+        apply_mask(&mut payload, found.mask);
         return Found::Group { header: found.header, payload, checksum: found.checksum, end: offset + group.len() };
     }
     if group.chunks(SECTOR_BYTES).any(is_zero) { Found::Unwritten } else { Found::Damaged }
@@ -131,9 +133,11 @@ fn mask_for(payload: &[u8]) -> u32 {
     (0..u32::MAX).find(|mask| !unfit.contains(&mask.to_le_bytes()[..])).expect("a group is far smaller than 4 GiB")
 }
 
-fn masked(payload: &[u8], mask: u32) -> impl Iterator<Item = u8> {
-    let mask = mask.to_le_bytes();
-    payload.iter().enumerate().map(move |(at, byte)| byte ^ mask[at % 4])
+fn apply_mask(payload: &mut [u8], mask: u32) {
+    // Nearly all groups need no mask.
+    if mask != 0 {
+        payload.iter_mut().zip(mask.to_le_bytes().into_iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+    }
 }
 
 #[cfg(test)]

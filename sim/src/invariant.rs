@@ -149,7 +149,7 @@ impl Invariants {
         nodes: &[InspectedNode],
         destroyed: &DestroyedCopies,
     ) -> Result<Vec<String>, Failure> {
-        let view = self.inspector.inspect(nodes, InspectionDepth::Everything)?;
+        let view = self.inspector.inspect(nodes, InspectionDepth::Changes)?;
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
         let is_used = |node: &NodeId, key: &RecordKey| {
             let known = state.chunks.get(&key.chunk).filter(|known| known.epoch == key.epoch);

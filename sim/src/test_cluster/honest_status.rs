@@ -14,7 +14,7 @@ use dfs_core::wire::membership::OrderOutcome;
 use dfs_core::wire::metadata::ClusterSummary;
 use dfs_engine::chunk_store::inspect::RecordKey;
 use dfs_engine::raft::inspect::command_entries;
-use std::cell::RefCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
@@ -129,36 +129,38 @@ impl TestCluster {
 
     fn lost_chunks(&self, view: &ClusterView) -> Result<Vec<Defect>, AnyError> {
         let Some(state) = &view.newest_state else { return Ok(Vec::new()) };
-        let mut lost = Vec::new();
+        let (mut lost, mut intact) = (Vec::new(), BTreeMap::new());
+        // The logs and each disk are read at most once.
+        let reported = LazyCell::new(|| self.reported_copies());
         for known in state.chunks.values() {
             let key = RecordKey { chunk: known.chunk, epoch: known.epoch };
-            let has_name = || state.tables.has_named_user(key.chunk.blob.number);
-            if known.holders.iter().all(|node| self.losses.contains(*node, &key)) && has_name() {
-                let mut is_lost = true;
-                for node in &known.holders {
-                    is_lost = is_lost && self.has_reported(*node, key) && !self.has_intact(*node, key)?;
+            let mut is_lost = known.holders.iter().all(|node| self.losses.contains(*node, &key))
+                && state.tables.has_named_user(key.chunk.blob.number)
+                && known.holders.iter().all(|node| reported.contains(&(*node, key)));
+            for node in &known.holders {
+                if is_lost && !intact.contains_key(node) {
+                    let disk = self.machine(NodeName::storage(*node))?.disk().durable_copy();
+                    intact.insert(*node, whole_records(&*disk.mount())?);
                 }
-                lost.extend(is_lost.then_some(Defect::NoIntactCopy(key)));
+                is_lost = is_lost && !intact[node].contains_key(&key);
             }
+            lost.extend(is_lost.then_some(Defect::NoIntactCopy(key)));
         }
         Ok(lost)
     }
 
-    /// Returns true if a Raft log has the report of a storage node that its copy is damaged or missing.
-    fn has_reported(&self, node: NodeId, key: RecordKey) -> bool {
+    /// Returns the copies for which a Raft log has the report of their storage node that they are damaged or missing.
+    fn reported_copies(&self) -> BTreeSet<(NodeId, RecordKey)> {
         let logs = self.cluster.metadata.iter().map(|member| command_entries(&member.machine().disk().durable(), 0));
-        logs.filter_map(Result::ok).flatten().any(|entry| {
-            let Command::RecordReceipts(reports) = entry.command else { return false };
-            let mut receipts =
-                reports.receipts.iter().filter(|receipt| (receipt.chunk, receipt.epoch) == (key.chunk, key.epoch));
-            reports.reporter == node
-                && receipts
-                    .any(|receipt| matches!(receipt.outcome, OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing))
-        })
-    }
-
-    fn has_intact(&self, node: NodeId, key: RecordKey) -> Result<bool, AnyError> {
-        let disk = self.machine(NodeName::storage(node))?.disk().durable_copy();
-        Ok(whole_records(&*disk.mount())?.contains_key(&key))
+        let mut reported = BTreeSet::new();
+        for entry in logs.filter_map(Result::ok).flatten() {
+            let Command::RecordReceipts(reports) = entry.command else { continue };
+            for receipt in &reports.receipts {
+                if matches!(receipt.outcome, OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing) {
+                    reported.insert((reports.reporter, RecordKey { chunk: receipt.chunk, epoch: receipt.epoch }));
+                }
+            }
+        }
+        reported
     }
 }

@@ -76,6 +76,8 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let taken = TcpListener::bind(address).unwrap();
     let result = cluster.launcher(&["up", "-d"]);
     assert!(result.code == 10 && result.stderr.contains("gateway-1 did not start"), "{result:?}");
+    // No other node has to start now, so the launcher looks at the port before the gateway has failed.
+    cluster.launcher(&["restart", "gateway-1"]).fails(1, "gateway-1 ended while it was starting");
     drop(taken);
     cluster.launcher(&["down", "--purge"]).succeeds();
     assert!(!cluster.path().exists());

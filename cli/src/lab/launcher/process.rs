@@ -8,7 +8,7 @@ use crate::local::local_file;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
@@ -44,6 +44,15 @@ impl Process {
     /// True if the process is running. False for a process that has ended but was not reaped yet.
     pub fn is_running(&self) -> bool {
         start_time(self.pid) == Some(self.started) && boot().as_ref() == Some(&self.boot)
+    }
+
+    /// True if this process listens on a TCP port of IPv4. A connection would not show that: another program may have the port.
+    pub fn listens_on(&self, port: u16) -> bool {
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten().flatten();
+        let files: Vec<PathBuf> = files.filter_map(|file| file.path().read_link().ok()).collect();
+        let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", self.pid)).unwrap_or_default();
+        let mut listeners = sockets.lines().filter_map(|line| listener_inode(line, port));
+        listeners.any(|inode| files.contains(&format!("socket:[{inode}]").into()))
     }
 
     /// Sends a signal to the process. Returns false if the process has ended.
@@ -82,6 +91,14 @@ fn running_since(stat: &str) -> Option<u64> {
     // The main thread can end before the others, which still hold the files and locks of the process.
     let has_ended = matches!(state, "Z" | "X") && threads <= 1;
     (!has_ended).then_some(started)
+}
+
+/// Returns the inode of the socket in a line of `/proc/net/tcp`, if that socket listens on `port`: proc_net(5), fields 2, 4 and 10.
+fn listener_inode(line: &str, port: u16) -> Option<&str> {
+    const LISTEN: &str = "0A";
+    let mut fields = line.split_whitespace();
+    let (address, state, inode) = (fields.nth(1)?, fields.nth(1)?, fields.nth(5)?);
+    (state == LISTEN && address.ends_with(&format!(":{port:04X}"))).then_some(inode)
 }
 
 fn boot() -> Option<String> {

@@ -1,5 +1,5 @@
 //! Waits until the nodes of a local cluster are ready. The metadata leader reports their state, except that of
-//! gateways: they are ready when they accept connections.
+//! gateways: they are ready when they listen on their ports.
 
 use super::{Launcher, READY_TIMEOUT, log_file};
 use crate::command::exit::Exit;
@@ -8,9 +8,7 @@ use dfs_client::{Client, ClientSettings, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,9 +53,9 @@ impl Launcher {
                 };
             }
             for name in gateways {
-                let connect = TcpStream::connect((Ipv4Addr::LOCALHOST, self.record_with(name)?.ports[&name]));
-                if !matches!(timeout(REQUEST_TIMEOUT, connect).await, Ok(Ok(_))) {
-                    late.push((name, "it accepts no connection"));
+                let port = self.record_with(name)?.ports[&name];
+                if !self.running(name).is_some_and(|process| process.listens_on(port)) {
+                    late.push((name, "it does not listen on its port"));
                 }
             }
             if late.is_empty() {

@@ -160,6 +160,35 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.until_whole(1, 3);
 }
 
+#[tokio::test]
+async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
+    let (site, world) = (Site::founded("a1"), World::production("test"));
+    site.stop(1);
+    // Certificates of the root survive every rotation.
+    site.run(1, "certs renew --recovery-key recovery.key").succeeds();
+    let lost = ["host", "storage-1", "metadata-1"].map(|stem| {
+        let [certificate, key] = ["pem", "key"].map(|kind| {
+            let found = site.path(&format!("{stem}.{kind}"));
+            fs::rename(site.path(&format!("m1/{stem}.{kind}")), &found).unwrap();
+            found
+        });
+        (stem, Identity::load(&site.path("m1/ca.pem"), &certificate, &key).unwrap())
+    });
+    site.run(1, "certs renew --recovery-key recovery.key").succeeds();
+    site.start(1);
+    site.until_whole(1, 1);
+    for (stem, identity) in lost {
+        let new = describe(&fs::read_to_string(site.path(&format!("m1/{stem}.pem"))).unwrap()).unwrap().key;
+        wait_until("the cluster knows the new key", || site.admin("certs list").stdout.contains(&new.to_string()));
+        let renewed = client(&site, &world, identity).joining().renew().await;
+        assert!(renewed.as_ref().is_err_and(|error| error.to_string().contains("revoked")), "{stem}: {renewed:?}");
+    }
+    site.admin("certs rotate").succeeds();
+    site.run(1, "disks add b1 --same-disk").succeeds();
+    site.until_whole(1, 2);
+    site.put(1);
+}
+
 #[test]
 fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
     let site = Site::founded("a1");

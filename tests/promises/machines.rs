@@ -44,6 +44,8 @@ impl Site {
         let site = Site::new();
         site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
         site.start(1);
+        // On a busy machine, the first start can take longer than a command waits for a connection.
+        wait_until("the cluster responds", || site.admin("settings show").code == 0);
         site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
             .succeeds();
         site

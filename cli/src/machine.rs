@@ -6,6 +6,7 @@ pub mod disk;
 pub mod enrolment;
 pub mod file;
 pub mod label;
+pub mod lock;
 pub mod network;
 pub mod original;
 pub mod privileges;

@@ -4,10 +4,12 @@
 //! `machine.toml` last, so the other files of an interrupted one have no effect.
 
 use super::file::{HEADING, MachineFile, MachineNode};
+use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::local_file;
+use crate::view::output::note;
 use clap::Args;
 use dfs_client::{Client, ClientError, ClientSettings};
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
@@ -19,6 +21,8 @@ use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Where the packages put the directory.
 pub const DEFAULT: &str = "/var/lib/dfs";
@@ -29,9 +33,8 @@ pub const FILE: &str = "machine.toml";
 pub const HOST: &str = "host";
 /// Exists while `init` has not finished.
 pub const INITIALISING: &str = "initialising";
-/// Locked by a command that changes the directory, and by the service.
-const LOCK: &str = "lock";
-const SERVICE_LOCK: &str = "service.lock";
+/// How long a command waits for the lock of the directory before it says so.
+const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// The option with which commands select the directory of the machine.
 #[derive(Args, Clone, Debug, Default)]
@@ -118,24 +121,26 @@ impl MachineDirectory {
         node.data.as_ref().map(|data| self.path(data))
     }
 
-    /// Keeps other commands from changing the directory until the file is closed.
-    pub fn lock(&self) -> Result<File, Failure> {
-        self.try_lock(LOCK)?.ok_or_else(|| {
-            Failure::new(Exit::Unavailable, "another command is changing this machine")
-                .hint("wait for it, and try again")
-        })
+    /// Waits until no other command and no service changes the directory, and keeps them from it until the file is closed.
+    ///
+    /// The wait has no limit, because the caller may have changed the cluster already.
+    pub async fn lock(&self) -> Result<File, Failure> {
+        let lock = LockFile(self.path("lock"));
+        if let Ok(acquired) = timeout(SILENT_WAIT, lock.acquire()).await {
+            return acquired;
+        }
+        note(format_args!("waiting for another command that has locked {}", lock.0.display()));
+        lock.acquire().await
     }
 
-    /// Takes the lock of the service. Returns `None` if the service runs.
-    pub fn lock_service(&self) -> Result<Option<File>, Failure> {
-        self.try_lock(SERVICE_LOCK)
+    /// Returns the lock that the service holds while it runs.
+    pub fn service_lock(&self) -> LockFile {
+        LockFile(self.path("service.lock"))
     }
 
-    fn try_lock(&self, name: &str) -> Result<Option<File>, Failure> {
-        let path = self.path(name);
-        let file = File::options().append(true).create(true).open(&path);
-        Ok(Some(file.map_err(|cause| Failure::local_file("open", &path, &cause))?)
-            .filter(|file| file.try_lock().is_ok()))
+    /// Returns the lock that a gateway holds while it has its port.
+    pub fn gateway_lock(&self, name: impl Display) -> LockFile {
+        LockFile(self.path(format!("{name}.lock")))
     }
 
     /// Reads `machine.toml`. Returns `None` if the machine is in no cluster.
@@ -172,12 +177,18 @@ impl MachineDirectory {
         local_file::replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
-    /// Changes `machine.toml` under the lock, and returns its new content.
-    pub fn update(&self, change: impl FnOnce(&mut MachineFile)) -> Result<MachineFile, Failure> {
-        let (_lock, old) = (self.lock()?, self.read()?);
-        let mut new = old.clone();
-        change(&mut new);
-        if new == old { Ok(new) } else { self.write(&new).map(|()| new) }
+    /// Changes `machine.toml` under the lock. A change without effect needs no lock.
+    pub async fn update(&self, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
+        let changed = |old: MachineFile| {
+            let mut new = old.clone();
+            change(&mut new);
+            (new != old).then_some(new)
+        };
+        if changed(self.read()?).is_none() {
+            return Ok(());
+        }
+        let _lock = self.lock().await?;
+        changed(self.read()?).map_or(Ok(()), |new| self.write(&new))
     }
 
     /// Removes the files of a machine that has left its cluster. Data stays.

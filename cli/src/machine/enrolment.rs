@@ -317,10 +317,12 @@ pub fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Fa
         }
     }
     note(format_args!("open these ports to all nodes and clients: {}", network::ports_to_open(file)));
-    match directory.lock_service()? {
-        None => note("the service is running, and starts new nodes by itself"),
-        Some(_) if is_packaged => note("now start the service: systemctl enable --now dfs"),
-        Some(_) => note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display())),
+    if directory.service_lock().is_held()? {
+        note("the service is running, and starts new nodes by itself");
+    } else if is_packaged {
+        note("now start the service: systemctl enable --now dfs");
+    } else {
+        note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display()));
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! Tests `serve`, `disks` and `doctor`.
 
 use super::Site;
-use crate::cluster::{TIMEOUT, wait_until};
+use crate::cluster::{TIMEOUT, finish, wait_until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs;
+use std::fs::{self, File};
+use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 
 /// Returns the process of a storage node.
@@ -206,4 +207,42 @@ fn the_service_reports_to_its_manager_and_runs_once() {
     while manager.recv(&mut []).is_ok() {}
     assert_eq!(site.stop(1), Some(0));
     while receive() != "STOPPING=1" {}
+}
+
+#[test]
+fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
+    let site = Site::founded("a b c d");
+    site.until_whole(1, 4);
+    for line in [
+        "disks remove d",
+        "disks add e --same-disk",
+        "disks replace c f --same-disk --force",
+        &format!("join {} --s3-listen {}:9000", site.invite("gateway"), site.address(1)),
+        "certs renew --recovery-key recovery.key",
+        "leave --yes --force",
+    ] {
+        let lock = File::open(site.path("m1/lock")).unwrap();
+        lock.lock().unwrap();
+        let read = |name| fs::read_to_string(site.path(name)).unwrap();
+        let before = read("m1/machine.toml");
+        let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
+        wait_until("the command has found the lock", || read("output").contains("another command"));
+        assert_eq!(read("m1/machine.toml"), before);
+        drop(lock);
+        assert!(finish(command, TIMEOUT).status.success(), "{}", read("output"));
+    }
+}
+
+#[test]
+fn doctor_does_not_take_another_program_for_the_gateway() {
+    let site = Site::founded("a");
+    let address = format!("{}:9000", site.address(2));
+    site.join(2, &site.invite("gateway"), &format!("--s3-listen {address}")).succeeds();
+    let other = TcpListener::bind(&address).unwrap();
+    site.start(2);
+    wait_until("the gateway has failed", || site.log(2).contains("gateway-1 has ended"));
+    let doctor = site.run(2, "doctor").fails(1, "problem").stdout;
+    assert!(doctor.contains("gateway-1 does not serve"), "{doctor}");
+    drop(other);
+    wait_until("doctor finds the gateway", || site.run(2, "doctor").stdout.contains("gateway-1 accepts connections"));
 }

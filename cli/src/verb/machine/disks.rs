@@ -227,7 +227,7 @@ async fn add(
     data: &[NamedPath],
     checks: CheckArgs,
 ) -> Result<(), Failure> {
-    let (_lock, mut file) = (directory.lock()?, directory.read()?);
+    let (_lock, mut file) = (directory.lock().await?, directory.read()?);
     let mut enrolment = Enrolment::new(directory, file.clone());
     enrolment.add_disks(data, checks.disks)?;
     if enrolment.is_empty() {
@@ -254,7 +254,7 @@ async fn remove(
     }
     original::check(file, node, &client.admin().nodes().await?)?;
     retire(client, &[node.name]).await?;
-    directory.update(|file| file.nodes.retain(|known| known.name != node.name))?;
+    directory.update(|file| file.nodes.retain(|known| known.name != node.name)).await?;
     directory.remove_identity(node.name)?;
     // The directory may have the disk of another node.
     note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));

@@ -65,11 +65,11 @@ pub struct InitArgs {
 impl InitArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.create()?;
-        let _lock = directory.lock()?;
         runtime::run_interruptible(async |world| self.init(&world, &directory).await)
     }
 
     async fn init(&self, world: &World, directory: &MachineDirectory) -> Result<(), Failure> {
+        let _lock = directory.lock().await?;
         // The marker has the certificate of the root, by which the files of the interrupted run are known.
         let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
         if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {

@@ -85,7 +85,6 @@ impl JoinArgs {
             return runtime::run_interruptible(async |world| self.join_user(&world, &invitation).await);
         }
         let directory = self.machine.create()?;
-        let _lock = directory.lock()?;
         runtime::run_interruptible(async |world| self.join_machine(&world, &directory, &invitation).await)
     }
 
@@ -140,6 +139,7 @@ impl JoinArgs {
         directory: &MachineDirectory,
         invitation: &Invitation,
     ) -> Result<(), Failure> {
+        let _lock = directory.lock().await?;
         directory.check_initialised()?;
         let known = directory.find()?;
         if let Some(file) = &known {

@@ -39,7 +39,7 @@ impl LeaveArgs {
         let directory = self.machine.open()?;
         let file = directory.read()?;
         check_can_confirm(self.yes)?;
-        run_with_client(
+        let _lock = run_with_client(
             |world| directory.client(world, &file),
             async |world, client| {
                 let action = if self.force { "delete the keys of" } else { "move all data off" };
@@ -48,10 +48,13 @@ impl LeaveArgs {
                 {
                     return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
                 }
-                if self.force { Ok(()) } else { leave(client, &file).await }
+                if !self.force {
+                    leave(client, &file).await?;
+                }
+                directory.lock().await
             },
         )?;
-        let _lock = directory.lock()?;
+        let file = directory.read()?;
         directory.forget(&file)?;
         let done =
             if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };

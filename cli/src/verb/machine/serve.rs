@@ -58,12 +58,7 @@ impl ServeArgs {
             }
         }
         runtime::run(async |world| {
-            // Other commands hold the lock for a moment, to see whether the service runs.
-            let mut lock = directory.lock_service()?;
-            if lock.is_none() {
-                sleep(TICK).await;
-                lock = directory.lock_service()?;
-            }
+            let lock = directory.service_lock().try_acquire().await?;
             let _lock = lock
                 .ok_or_else(|| Failure::new(Exit::AlreadyExists, "the service of this machine is running already"))?;
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
@@ -145,7 +140,7 @@ async fn update_members(
     own: Option<NodeAddress>,
 ) -> Result<(), Failure> {
     let members = client.admin().members().await?;
-    directory.update(|file| file.set_members(&members))?;
+    directory.update(|file| file.set_members(&members)).await?;
     if let Some(own) = own.filter(|own| members.iter().all(|member| member.node != own.node)) {
         let advice = |failure: Failure| Failure {
             message: format!("metadata-{} is not a member: {}", own.node, failure.message),
@@ -153,7 +148,7 @@ async fn update_members(
         };
         client.admin().add_metadata_node(own).await.map_err(|error| advice(error.into()))?;
         tracing::info!("metadata-{} has joined the metadata cluster", own.node);
-        directory.update(|file| file.metadata.push(own.address.into()))?;
+        directory.update(|file| file.metadata.push(own.address.into())).await?;
     }
     Ok(())
 }

@@ -137,12 +137,14 @@ impl NodeArgs {
                 Failure::new(Exit::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );
         }
-        let settings = self.settings(self.machine()?.as_ref(), GatewaySettings::load)?;
+        let machine = self.machine()?;
+        let settings = self.settings(machine.as_ref(), GatewaySettings::load)?;
         if let Some(parent) = self.end_with_parent {
             daemon::end_with(parent)?;
         }
         runtime::avoid_huge_pages();
-        gateway::run(&settings, logging::start(settings.name(), &settings.log_level, settings.log_format, None)?)
+        let lock = machine.map(|machine| machine.gateway_lock(settings.name()));
+        gateway::run(&settings, lock, logging::start(settings.name(), &settings.log_level, settings.log_format, None)?)
     }
 
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {

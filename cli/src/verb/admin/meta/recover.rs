@@ -73,7 +73,7 @@ impl RecoverArgs {
         let machine = self.config.is_none().then(|| self.machine.open()).transpose()?;
         runtime::run(async |world| {
             let settings = match &machine {
-                Some(directory) => self.machine_settings(&world, directory, root.as_ref())?,
+                Some(directory) => self.machine_settings(&world, directory, root.as_ref()).await?,
                 None => load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?,
             };
             let environment = node_environment::open_without_metrics(&settings)?;
@@ -108,18 +108,18 @@ impl RecoverArgs {
     }
 
     /// Returns the settings of this machine's metadata node. With the root key, it first gets valid certificates.
-    fn machine_settings(
+    async fn machine_settings(
         &self,
         world: &World,
         directory: &MachineDirectory,
         root: Option<&RecoveryKey>,
     ) -> Result<NodeSettings, Failure> {
-        let file = directory.read()?;
+        let (_lock, file) = (directory.lock().await?, directory.read()?);
         let Some(node) = file.nodes_of(Role::Metadata).next() else {
             return Err(Failure::new(Exit::Usage, "this machine has no metadata node")
                 .hint("run this on a machine that had one"));
         };
-        if !self.dry_run && directory.lock_service()?.is_none() {
+        if !self.dry_run && directory.service_lock().is_held()? {
             return Err(Failure::new(Exit::Refused, "the service is running").hint("stop it first: systemctl stop dfs"));
         }
         match root {

@@ -67,9 +67,10 @@ impl ReplaceArgs {
         disk.prepare(file.label_of(node))?;
         let data = if present == disk.path() { node.data.clone() } else { Some(disk.path().to_owned()) };
         let new = MachineNode { data, replacements: node.replacements + 1, ..node.clone() };
-        directory.update(|file| {
-            file.nodes.iter_mut().filter(|known| known.name == node.name).for_each(|known| *known = new.clone())
-        })?;
+        let replace = |file: &mut MachineFile| {
+            file.nodes.iter_mut().filter(|known| known.name == node.name).for_each(|known| *known = new.clone());
+        };
+        directory.update(replace).await?;
         if let Some(warning) = warning {
             note(format_args!("warning: {warning}"));
         }

@@ -18,7 +18,7 @@ use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::Health;
-use dfs_nodes::settings::{GatewaySettings, UDP_PAYLOAD_BYTES_DEFAULT};
+use dfs_nodes::settings::UDP_PAYLOAD_BYTES_DEFAULT;
 use dfs_transport::world::World;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -38,19 +38,17 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         Ok(file) => file,
         Err(failure) => return findings.push(Finding::failure("service", failure)),
     };
-    findings.push(match directory.lock_service() {
-        Ok(None) => Finding::ok("service", format_args!("it runs on {}", file.name)),
-        Ok(Some(_)) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
+    findings.push(match directory.service_lock().is_held() {
+        Ok(true) => Finding::ok("service", format_args!("it runs on {}", file.name)),
+        Ok(false) => Finding::problem("service", "it is not running", "systemctl enable --now dfs"),
         Err(failure) => Finding::failure("service", failure),
     });
     let check_disk =
         async |node| Some(disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve()).await);
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
     for node in file.nodes_of(Role::Gateway) {
-        findings.push(match directory.settings((&file, node), GatewaySettings::load) {
-            Ok(settings) => nodes::check_gateway(node.name, settings.listen).await,
-            Err(failure) => Finding::failure("nodes", failure),
-        });
+        let finding = nodes::check_gateway(directory, &file, node).await;
+        findings.push(finding.unwrap_or_else(|failure| Finding::failure("nodes", failure)));
     }
     let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
     let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();

@@ -95,8 +95,10 @@ impl RenewArgs {
     pub fn run(self) -> Result<(), Failure> {
         if let Some(path) = &self.recovery_key {
             let (root, directory) = (RecoveryKey::read(path)?, MachineArgs { dir: self.dir }.open()?);
-            let (_lock, file) = (directory.lock()?, directory.read()?);
-            runtime::run(async |world| root.renew_machine(&world, &directory, &file))?;
+            let file = runtime::run(async |world| {
+                let (_lock, file) = (directory.lock().await?, directory.read()?);
+                root.renew_machine(&world, &directory, &file).map(|()| file)
+            })?;
             note(format_args!(
                 "renewed the certificates of {}; a running service uses them within ten seconds",
                 file.name

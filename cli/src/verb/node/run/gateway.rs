@@ -4,17 +4,24 @@ use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
+use crate::machine::lock::LockFile;
 use crate::view::logging::Repeats;
 use dfs_nodes::GatewayNode;
 use dfs_nodes::settings::GatewaySettings;
 
 /// Runs a gateway. After the first signal, running requests finish. A second one ends the process at once.
-pub fn run(settings: &GatewaySettings, repeats: Repeats) -> Result<(), Failure> {
+///
+/// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another program on its port.
+pub fn run(settings: &GatewaySettings, lock: Option<LockFile>, repeats: Repeats) -> Result<(), Failure> {
     runtime::run(async |world| {
         let mut interrupt = Interrupt::listen()?;
         let _reporting = world.scope.spawn(repeats.report()).owned();
         let gateway = GatewayNode::start(&world, settings).await;
         let mut gateway = gateway.map_err(|error| Failure::new(Exit::Failure, error))?;
+        let _held = match &lock {
+            Some(lock) => lock.try_acquire().await?,
+            None => None,
+        };
         let outcome = tokio::select! {
             () = interrupt.received() => Ok(()),
             error = gateway.failed() => Err(Failure::new(Exit::Failure, error)),

@@ -23,13 +23,15 @@ fn root(site: &Site) -> Authority {
 fn client(site: &Site, world: &World, identity: Identity) -> Client {
     let seed: HostAddress = format!("{}:7001", site.address(1)).parse().unwrap();
     let timeout = Duration::from_secs(8);
-    Client::new(
-        world,
-        identity,
-        [seed],
-        ClientSettings { connect_timeout: timeout, operation_timeout: timeout, ..ClientSettings::default() },
-    )
-    .unwrap()
+    let settings = ClientSettings {
+        connect_timeout: timeout,
+        operation_timeout: timeout,
+        // The tests need the reason why a node closes a connection. quinn 0.11 does not send it while the congestion window is full
+        // (quinn-rs/quinn#2785), and the large MTU probes of the loopback interface can fill that of a new connection.
+        max_udp_payload: Some(1452),
+        ..ClientSettings::default()
+    };
+    Client::new(world, identity, [seed], settings).unwrap()
 }
 
 /// Tests promise 163 (`docs/PROMISES.md`).
@@ -62,7 +64,8 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
 
     let old = fs::read_to_string(site.path("alice.toml")).unwrap();
     site.admin("certs rotate").succeeds();
-    assert!(thief.admin().status().await.unwrap_err().to_string().contains("its issuer was replaced"));
+    let refused = thief.admin().status().await.unwrap_err();
+    assert!(refused.to_string().contains("its issuer was replaced"), "{refused}");
     assert!(thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key"));
     site.admin("ls home/alice --cluster alice.toml").succeeds();
     assert_ne!(fs::read_to_string(site.path("alice.toml")).unwrap(), old, "the new certificate is saved");

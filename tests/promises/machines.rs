@@ -1,6 +1,7 @@
 //! Tests clusters that machines and users join by invitation. Each machine is a directory and a loopback address.
 
 mod certificates;
+mod concurrency;
 mod directories;
 mod disks;
 mod joining;

@@ -72,9 +72,12 @@ impl MachineArgs {
         if !path.exists() {
             let owner =
                 Owner::named(SERVICE_USER).filter(|_| caller.user == 0 && path == Path::new(DEFAULT)).unwrap_or(caller);
-            let created = fs::create_dir_all(local_file::directory_of(&path))
-                .and_then(|()| DirBuilder::new().mode(0o700).create(&path));
-            created.and_then(|()| chown(&path, Some(owner.user), Some(owner.group))).map_err(|cause| {
+            let create = |()| match DirBuilder::new().mode(0o700).create(&path) {
+                // Another command was faster.
+                Err(cause) if cause.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+                created => created.and_then(|()| chown(&path, Some(owner.user), Some(owner.group))),
+            };
+            fs::create_dir_all(local_file::directory_of(&path)).and_then(create).map_err(|cause| {
                 Failure::local_file("create directory", &path, &cause)
                     .hint("run this as root, or choose another one with --dir")
             })?;
@@ -133,6 +136,16 @@ impl MachineDirectory {
         lock.acquire().await
     }
 
+    /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again. Fails if the machine has left its cluster since `known` was read.
+    pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(File, MachineFile), Failure> {
+        let (lock, file) = (self.lock().await?, self.read()?);
+        if (file.cluster, file.id) != (known.cluster, known.id) {
+            return Err(Failure::new(Exit::Refused, "this machine has left its cluster and joined again meanwhile")
+                .hint("see `dfs-cli disks list` before you repeat this command"));
+        }
+        Ok((lock, file))
+    }
+
     /// Returns the lock that the service holds while it runs.
     pub fn service_lock(&self) -> LockFile {
         LockFile(self.path("service.lock"))
@@ -178,7 +191,7 @@ impl MachineDirectory {
     }
 
     /// Changes `machine.toml` under the lock. A change without effect needs no lock.
-    pub async fn update(&self, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
+    pub async fn update(&self, known: &MachineFile, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
         let changed = |old: MachineFile| {
             let mut new = old.clone();
             change(&mut new);
@@ -187,8 +200,8 @@ impl MachineDirectory {
         if changed(self.read()?).is_none() {
             return Ok(());
         }
-        let _lock = self.lock().await?;
-        changed(self.read()?).map_or(Ok(()), |new| self.write(&new))
+        let (_lock, file) = self.lock_and_read(known).await?;
+        changed(file).map_or(Ok(()), |new| self.write(&new))
     }
 
     /// Removes the files of a machine that has left its cluster. Data stays.
@@ -235,8 +248,13 @@ impl MachineDirectory {
 
     /// Creates a client with the identity of the host.
     pub fn client(&self, world: &World, file: &MachineFile) -> Result<Client, Failure> {
+        self.client_of(HOST, world, file)
+    }
+
+    /// Creates a client with the identity of this name.
+    pub fn client_of(&self, name: impl Display, world: &World, file: &MachineFile) -> Result<Client, Failure> {
         let settings = ClientSettings { cluster: Some(file.cluster), ..ClientSettings::default() };
-        Client::new(world, self.identity(HOST)?, file.metadata.clone(), settings)
+        Client::new(world, self.identity(name)?, file.metadata.clone(), settings)
             .map_err(|error: ClientError| error.into())
     }
 

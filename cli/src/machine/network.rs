@@ -51,8 +51,9 @@ pub async fn listen_address(address: IpAddr) -> IpAddr {
 /// Takes a UDP port for a check.
 pub async fn bind(file: &MachineFile, port: u16) -> Result<UdpSocket, Failure> {
     UdpSocket::bind((file.listen, port)).await.map_err(|cause| {
+        let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
         Failure::new(Exit::Failure, format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)))
-            .hint("stop the program that has it, or choose other ports with --port")
+            .hint(format_args!("stop the program that has it, or choose other ports with {choice}"))
     })
 }
 

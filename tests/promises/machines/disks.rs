@@ -1,16 +1,20 @@
 //! Tests `serve`, `disks` and `doctor`.
 
 use super::Site;
-use crate::cluster::{TIMEOUT, finish, wait_until};
+use crate::cluster::{TIMEOUT, wait_until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs::{self, File};
+use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 
 /// Returns the process of a storage node.
 fn process(site: &Site, machine: u8, node: u64) -> Pid {
-    let wanted = format!("node\0storage\0--node\0{node}\0--machine\0{}\0", site.path(&format!("m{machine}")).display());
+    process_of(site, machine, "storage", node)
+}
+
+fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
+    let wanted = format!("node\0{role}\0--node\0{node}\0--machine\0{}\0", site.path(&format!("m{machine}")).display());
     let is_it = |entry: &fs::DirEntry| {
         fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&wanted))
     };
@@ -210,31 +214,7 @@ fn the_service_reports_to_its_manager_and_runs_once() {
 }
 
 #[test]
-fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
-    let site = Site::founded("a b c d");
-    site.until_whole(1, 4);
-    for line in [
-        "disks remove d",
-        "disks add e --same-disk",
-        "disks replace c f --same-disk --force",
-        &format!("join {} --s3-listen {}:9000", site.invite("gateway"), site.address(1)),
-        "certs renew --recovery-key recovery.key",
-        "leave --yes --force",
-    ] {
-        let lock = File::open(site.path("m1/lock")).unwrap();
-        lock.lock().unwrap();
-        let read = |name| fs::read_to_string(site.path(name)).unwrap();
-        let before = read("m1/machine.toml");
-        let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
-        wait_until("the command has found the lock", || read("output").contains("another command"));
-        assert_eq!(read("m1/machine.toml"), before);
-        drop(lock);
-        assert!(finish(command, TIMEOUT).status.success(), "{}", read("output"));
-    }
-}
-
-#[test]
-fn doctor_does_not_take_another_program_for_the_gateway() {
+fn doctor_passes_only_a_gateway_that_works() {
     let site = Site::founded("a");
     let address = format!("{}:9000", site.address(2));
     site.join(2, &site.invite("gateway"), &format!("--s3-listen {address}")).succeeds();
@@ -244,5 +224,26 @@ fn doctor_does_not_take_another_program_for_the_gateway() {
     let doctor = site.run(2, "doctor").fails(1, "problem").stdout;
     assert!(doctor.contains("gateway-1 does not serve"), "{doctor}");
     drop(other);
-    wait_until("doctor finds the gateway", || site.run(2, "doctor").stdout.contains("gateway-1 accepts connections"));
+    wait_until("doctor finds the gateway", || site.run(2, "doctor").stdout.contains("gateway-1 responds"));
+
+    let finds = |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
+    let gateway = process_of(&site, 2, "gateway", 1);
+    kill_process(gateway, Signal::STOP).unwrap();
+    finds(&format!("gateway-1 at {address}: no response"));
+    kill_process(gateway, Signal::CONT).unwrap();
+    for name in ["gateway-1", "host"] {
+        site.admin(&format!("certs revoke m2/{name}.pem")).succeeds();
+        finds(&format!("has revoked {name}.key"));
+    }
+
+    // This is the fix that `doctor` names.
+    site.stop(2);
+    for name in ["m2/gateway-1.key", "m2/host.key"] {
+        fs::remove_file(site.path(name)).unwrap();
+    }
+    site.run(2, "certs renew --recovery-key recovery.key").succeeds();
+    site.start(2);
+    finds("gateway-1 responds");
+    site.stop(1);
+    finds("it reaches no metadata leader");
 }

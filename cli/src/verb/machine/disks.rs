@@ -2,6 +2,7 @@
 
 mod replace;
 
+use super::serve;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
@@ -9,8 +10,8 @@ use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::NamedPath;
 use crate::machine::enrolment::{self, CheckArgs, Enrolment};
 use crate::machine::file::{MachineFile, MachineNode};
-use crate::machine::original;
 use crate::machine::probe::{self, DiskCondition};
+use crate::machine::{network, original};
 use crate::verb::admin::nodes::{self, mode};
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
@@ -116,7 +117,7 @@ impl DisksArgs {
             |world| directory.client(world, &file),
             async |world, client| match &self.verb {
                 DisksVerb::List { json, .. } => list(&directory, &file, client, *json).await,
-                DisksVerb::Add { data, checks, .. } => add(world, &directory, client, data, *checks).await,
+                DisksVerb::Add { data, checks, .. } => add(world, &directory, &file, client, data, *checks).await,
                 DisksVerb::Replace(arguments) => arguments.run(&directory, &file, client).await,
                 DisksVerb::Remove { disk, .. } => {
                     remove(&directory, &file, client, disk.find(&directory, &file)?).await
@@ -223,11 +224,12 @@ fn describe(
 async fn add(
     world: &World,
     directory: &MachineDirectory,
+    known: &MachineFile,
     client: &Client,
     data: &[NamedPath],
     checks: CheckArgs,
 ) -> Result<(), Failure> {
-    let (_lock, mut file) = (directory.lock().await?, directory.read()?);
+    let (_lock, mut file) = directory.lock_and_read(known).await?;
     let mut enrolment = Enrolment::new(directory, file.clone());
     enrolment.add_disks(data, checks.disks)?;
     if enrolment.is_empty() {
@@ -253,9 +255,15 @@ async fn remove(
             .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;
+    // The drain runs without the lock, because it may need the room that `disks add` makes.
     retire(client, &[node.name]).await?;
-    directory.update(|file| file.nodes.retain(|known| known.name != node.name)).await?;
+    let (_lock, mut file) = directory.lock_and_read(file).await?;
+    let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
+    directory.write(&file)?;
     directory.remove_identity(node.name)?;
+    // If another command has removed the node, a new one may have its port.
+    let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
+    serve::wait_for_stop(directory, &removed, is_stopped).await?;
     // The directory may have the disk of another node.
     note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
     Ok(())

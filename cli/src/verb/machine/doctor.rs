@@ -2,6 +2,7 @@
 
 mod cluster;
 mod disk;
+mod gateway;
 mod nodes;
 mod system;
 
@@ -30,6 +31,9 @@ Examples:
 On a machine of a cluster, run it as root. Elsewhere it checks the way to the cluster as a client. It exits with code 1 if it finds a problem; warnings do not count.";
 
 const SEE_LOG: &str = "see the log: journalctl -u dfs";
+/// The fix for a revoked key of this machine.
+const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --force`; otherwise stop the service, move the revoked .key files \
+    out of its directory, and run `dfs-cli certs renew --recovery-key FILE`";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

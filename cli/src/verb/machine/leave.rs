@@ -1,11 +1,11 @@
 //! `leave`: takes this machine out of its cluster. Each step can be repeated, so the command can be interrupted.
 
-use super::disks;
+use super::{disks, serve};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
-use crate::command::runtime::run_with_client;
-use crate::machine::directory::MachineArgs;
+use crate::command::runtime::run_interruptible;
+use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::file::MachineFile;
 use crate::machine::original;
 use crate::view::output::note;
@@ -39,23 +39,28 @@ impl LeaveArgs {
         let directory = self.machine.open()?;
         let file = directory.read()?;
         check_can_confirm(self.yes)?;
-        let _lock = run_with_client(
-            |world| directory.client(world, &file),
-            async |world, client| {
-                let action = if self.force { "delete the keys of" } else { "move all data off" };
-                if !self.yes
-                    && !confirmed(world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
-                {
-                    return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
-                }
-                if !self.force {
-                    leave(client, &file).await?;
-                }
-                directory.lock().await
-            },
-        )?;
-        let file = directory.read()?;
-        directory.forget(&file)?;
+        run_interruptible(async |world| {
+            let action = if self.force { "delete the keys of" } else { "move all data off" };
+            if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
+            {
+                return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
+            }
+            let (_lock, file) = directory.lock_and_read(&file).await?;
+            if !self.force {
+                let client = directory.client(&world, &file)?;
+                let outcome = leave(&client, &file).await;
+                client.close().await;
+                outcome?;
+            }
+            self.forget(&directory, &file)?;
+            // The service itself has to end: it cannot serve the next cluster.
+            serve::wait_for_stop(&directory, &file.nodes, async || false).await
+        })
+    }
+
+    /// Removes the settings and keys, and says where the data stays.
+    fn forget(&self, directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failure> {
+        directory.forget(file)?;
         let done =
             if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };
         note(format_args!("{} {done}, and its service ends; disable it: systemctl disable dfs", file.name));

@@ -11,8 +11,10 @@ use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
-use crate::machine::file::MachineFile;
+use crate::machine::file::{MachineFile, MachineNode};
 use crate::view::logging;
+use crate::view::node_list::names;
+use crate::view::output::note;
 use child::Children;
 use clap::Args;
 use dfs_client::Client;
@@ -90,7 +92,7 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
     };
     tokio::select! {
         () = supervise => {}
-        () = follow_members(world, directory, &client) => {}
+        () = follow_members(world, directory, &file, &client) => {}
         () = interrupt.received() => tracing::info!("shutting down"),
     }
     notifier.send("STOPPING=1");
@@ -106,13 +108,33 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
     Ok(())
 }
 
+/// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when
+/// `are_stopped` says so or the service does not run, or with a warning when the service should have given up.
+pub async fn wait_for_stop(
+    directory: &MachineDirectory,
+    nodes: &[MachineNode],
+    are_stopped: impl AsyncFn() -> bool,
+) -> Result<(), Failure> {
+    let longest = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
+    let end = Instant::now() + longest + child::KILL_WITHIN + 4 * TICK;
+    while directory.service_lock().is_held()? && !are_stopped().await {
+        if Instant::now() >= end {
+            let nodes = names(&nodes.iter().map(|node| node.name).collect::<Vec<_>>());
+            note(format_args!("warning: the service has not stopped {nodes} yet; see its log"));
+            break;
+        }
+        sleep(TICK / 5).await;
+    }
+    Ok(())
+}
+
 /// Keeps the addresses of the metadata nodes in `machine.toml`, and makes the machine's own one a member. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, client: &Client) {
+async fn follow_members(world: &World, directory: &MachineDirectory, known: &MachineFile, client: &Client) {
     let mut failures = 0;
     loop {
         let own = || directory.find().ok().flatten().and_then(|file| own_member(&file));
         let (before, mut pause) = (own(), MEMBERS_INTERVAL);
-        match update_members(directory, client, before).await {
+        match update_members(directory, known, client, before).await {
             Ok(()) => failures = 0,
             Err(failure) => {
                 failures += 1;
@@ -136,11 +158,12 @@ fn own_member(file: &MachineFile) -> Option<NodeAddress> {
 
 async fn update_members(
     directory: &MachineDirectory,
+    known: &MachineFile,
     client: &Client,
     own: Option<NodeAddress>,
 ) -> Result<(), Failure> {
     let members = client.admin().members().await?;
-    directory.update(|file| file.set_members(&members)).await?;
+    directory.update(known, |file| file.set_members(&members)).await?;
     if let Some(own) = own.filter(|own| members.iter().all(|member| member.node != own.node)) {
         let advice = |failure: Failure| Failure {
             message: format!("metadata-{} is not a member: {}", own.node, failure.message),
@@ -148,7 +171,7 @@ async fn update_members(
         };
         client.admin().add_metadata_node(own).await.map_err(|error| advice(error.into()))?;
         tracing::info!("metadata-{} has joined the metadata cluster", own.node);
-        directory.update(|file| file.metadata.push(own.address.into())).await?;
+        directory.update(known, |file| file.metadata.push(own.address.into())).await?;
     }
     Ok(())
 }

@@ -72,9 +72,11 @@ impl RecoverArgs {
         let lost = self.lost.iter().map(|node| node.id).collect();
         let machine = self.config.is_none().then(|| self.machine.open()).transpose()?;
         runtime::run(async |world| {
-            let settings = match &machine {
-                Some(directory) => self.machine_settings(&world, directory, root.as_ref()).await?,
-                None => load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?,
+            let (_lock, settings) = match &machine {
+                Some(directory) => {
+                    (Some(directory.lock().await?), self.machine_settings(&world, directory, root.as_ref())?)
+                }
+                None => (None, load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?),
             };
             let environment = node_environment::open_without_metrics(&settings)?;
             let scope = environment.world.scope.clone();
@@ -108,13 +110,13 @@ impl RecoverArgs {
     }
 
     /// Returns the settings of this machine's metadata node. With the root key, it first gets valid certificates.
-    async fn machine_settings(
+    fn machine_settings(
         &self,
         world: &World,
         directory: &MachineDirectory,
         root: Option<&RecoveryKey>,
     ) -> Result<NodeSettings, Failure> {
-        let (_lock, file) = (directory.lock().await?, directory.read()?);
+        let file = directory.read()?;
         let Some(node) = file.nodes_of(Role::Metadata).next() else {
             return Err(Failure::new(Exit::Usage, "this machine has no metadata node")
                 .hint("run this on a machine that had one"));

@@ -47,8 +47,40 @@ pub struct ReplaceArgs {
 }
 
 impl ReplaceArgs {
-    pub async fn run(&self, directory: &MachineDirectory, file: &MachineFile, client: &Client) -> Result<(), Failure> {
-        let node = self.old.find(directory, file)?;
+    pub async fn run(&self, directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
+        // If the disk hangs, then here, where this process keeps no other command from the lock.
+        let chosen = self.old.find(directory, known)?;
+        self.check_disk(directory, known, chosen)?;
+        let (_lock, mut file) = directory.lock_and_read(known).await?;
+        let (name, present) = (chosen.name, directory.data_of(chosen).unwrap_or_default());
+        let Some(place) = file.nodes.iter().position(|node| node == chosen) else {
+            return Err(Failure::new(Exit::Refused, format_args!("another command has replaced or removed {name}"))
+                .hint("see `dfs-cli disks list`"));
+        };
+        let (disk, warning) = self.check_disk(directory, &file, chosen)?;
+        if !self.force {
+            check_lost(client, name).await?;
+        }
+
+        disk.prepare(file.label_of(chosen))?;
+        let data = if present == disk.path() { chosen.data.clone() } else { Some(disk.path().to_owned()) };
+        file.nodes[place] = MachineNode { data, replacements: chosen.replacements + 1, ..chosen.clone() };
+        directory.write(&file)?;
+        if let Some(warning) = warning {
+            note(format_args!("warning: {warning}"));
+        }
+        let shown = disk.path().display();
+        note(format_args!("{name} starts again in {shown}; `dfs-cli status` shows when it has its data back"));
+        Ok(())
+    }
+
+    /// Finds and checks the new directory of a node. Returns it, and a warning about its space. Changes nothing.
+    fn check_disk(
+        &self,
+        directory: &MachineDirectory,
+        file: &MachineFile,
+        node: &MachineNode,
+    ) -> Result<(NewDirectory, Option<String>), Failure> {
         let present = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
             (Some(named), _) | (None, DiskChoice::Directory(named)) => NewDirectory::named(named, directory.privileges),
@@ -60,23 +92,7 @@ impl ReplaceArgs {
         let others: Vec<_> = others.filter_map(|other| directory.data_of(other)).collect();
         disk.check_apart(&[], &others, DiskArgs { same_disk: self.disks.same_disk || !is_storage })?;
         let warning = if is_storage { disk.check_space(file.reserve())? } else { None };
-        if !self.force {
-            check_lost(client, node.name).await?;
-        }
-
-        disk.prepare(file.label_of(node))?;
-        let data = if present == disk.path() { node.data.clone() } else { Some(disk.path().to_owned()) };
-        let new = MachineNode { data, replacements: node.replacements + 1, ..node.clone() };
-        let replace = |file: &mut MachineFile| {
-            file.nodes.iter_mut().filter(|known| known.name == node.name).for_each(|known| *known = new.clone());
-        };
-        directory.update(replace).await?;
-        if let Some(warning) = warning {
-            note(format_args!("warning: {warning}"));
-        }
-        let (name, shown) = (node.name, disk.path().display());
-        note(format_args!("{name} starts again in {shown}; `dfs-cli status` shows when it has its data back"));
-        Ok(())
+        Ok((disk, warning))
     }
 
     /// Checks that the directory is empty, or with `--keep-data` that it has the label `own`.

@@ -1,6 +1,6 @@
 //! The checks of the service, and of the way to the cluster and back.
 
-use super::{Finding, disk, nodes};
+use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
 use crate::command::client_failure::SET_CLOCK;
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -12,9 +12,10 @@ use crate::machine::original;
 use crate::view::moment::{span_ms, utc};
 use crate::view::node_list::names;
 use dfs_client::diagnosis::EXPIRY_WARNING;
-use dfs_client::{Client, Identity};
+use dfs_client::{Client, ClientError, Identity};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
+use dfs_core::refusal::Refusal;
 use dfs_core::time::whole_milliseconds;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::Health;
@@ -47,7 +48,7 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
         async |node| Some(disk::check(&directory.data_of(node)?, Some(file.label_of(node)), file.reserve()).await);
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
     for node in file.nodes_of(Role::Gateway) {
-        let finding = nodes::check_gateway(directory, &file, node).await;
+        let finding = gateway::check(world, directory, &file, node).await;
         findings.push(finding.unwrap_or_else(|failure| Finding::failure("nodes", failure)));
     }
     let stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
@@ -104,6 +105,12 @@ async fn check_way(world: &World, client: &Client, machine: Option<&MachineFile>
         machine.map(|file| format!("; this machine needs {}", network::ports_to_open(file))).unwrap_or_default();
     let leadership = match client.admin().who_leads().await {
         Ok(leadership) => leadership,
+        Err(ClientError::Refused(Refusal::Revoked)) if machine.is_some() => {
+            return findings.push(Finding::problem("cluster", "it has revoked host.key", REPLACE_KEYS));
+        }
+        Err(error @ ClientError::Refused(Refusal::Revoked)) => {
+            return findings.push(Finding::failure("cluster", error.into()));
+        }
         Err(error) => {
             let fix = format!("start the metadata nodes, and let UDP through to them{opened}");
             return findings.push(Finding::problem("cluster", Failure::from(error).message, fix));

@@ -1,23 +1,13 @@
 //! The checks of the nodes: whether those of this machine work, and which others cannot be tried.
 
 use super::{Finding, SEE_LOG};
-use crate::command::failure::{Failure, plain};
-use crate::machine::directory::MachineDirectory;
-use crate::machine::file::{MachineFile, MachineNode};
+use crate::command::failure::Failure;
 use crate::verb::admin::nodes::{role, state};
 use crate::view::node_list::names;
 use dfs_client::{ClientError, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::Health;
-use dfs_nodes::settings::GatewaySettings;
-use std::io::ErrorKind;
-use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-
-/// How long a gateway on this machine has to accept a connection.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Judges the leader's list of nodes. `own` are the metadata and storage nodes of this machine.
 pub fn check(listed: Result<ClusterNodes, ClientError>, own: &[NodeName]) -> Vec<Finding> {
@@ -69,27 +59,6 @@ fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
         Health::Alive | Health::Unknown if !is_impaired => warning(&state(info)),
         _ => problem(&state(info)),
     }
-}
-
-/// Checks a gateway of this machine. The cluster does not track it.
-pub async fn check_gateway(
-    directory: &MachineDirectory,
-    file: &MachineFile,
-    node: &MachineNode,
-) -> Result<Finding, Failure> {
-    let (name, listen) = (node.name, directory.settings((file, node), GatewaySettings::load)?.listen);
-    let connected = timeout(CONNECT_WITHIN, TcpStream::connect(listen)).await;
-    Ok(match connected.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
-        Ok(_) if directory.gateway_lock(name).is_held()? => {
-            Finding::ok("nodes", format_args!("{name} accepts connections at {listen}"))
-        }
-        Ok(_) => Finding::problem(
-            "nodes",
-            format_args!("{name} does not serve {listen}, although a program listens there"),
-            format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),
-        ),
-        Err(cause) => Finding::problem("nodes", format_args!("{name} at {listen}: {}", plain(&cause)), SEE_LOG),
-    })
 }
 
 #[cfg(test)]

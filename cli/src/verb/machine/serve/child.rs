@@ -20,7 +20,7 @@ const NODE_STOP_WITHIN: Duration = STOP_TIMEOUT.saturating_add(Duration::from_se
 /// How long a gateway has to stop. It lets its requests finish for a minute.
 const GATEWAY_STOP_WITHIN: Duration = Duration::from_secs(65);
 /// How long the service waits for a killed node. One that hangs on its disk never ends.
-const KILL_WITHIN: Duration = Duration::from_secs(2);
+pub const KILL_WITHIN: Duration = Duration::from_secs(2);
 
 enum ChildState {
     Waiting { until: Instant },
@@ -126,7 +126,7 @@ impl Child {
                 self.state = ChildState::Stopping { process, since: Instant::now() };
             }
             ChildState::Stopping { mut process, since } => {
-                let limit = if self.node.name.role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN };
+                let limit = stop_time(self.node.name.role);
                 if !matches!(process.try_wait(), Ok(None)) {
                     return true;
                 } else if since.elapsed() > limit + KILL_WITHIN {
@@ -140,6 +140,11 @@ impl Child {
         }
         false
     }
+}
+
+/// Returns how long a node has to stop before it is killed.
+pub fn stop_time(role: Role) -> Duration {
+    if role == Role::Gateway { GATEWAY_STOP_WITHIN } else { NODE_STOP_WITHIN }
 }
 
 fn start(directory: &Path, node: &MachineNode) -> std::io::Result<std::process::Child> {

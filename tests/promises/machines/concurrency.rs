@@ -1,0 +1,100 @@
+//! Tests commands that change one machine at the same time, or right after each other.
+
+use super::Site;
+use crate::cluster::{TIMEOUT, finish, signal, wait_until};
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::net::UdpSocket;
+
+/// Lets a command on machine 1 wait for the lock, and go on only after `meanwhile`. Returns its exit code and its messages.
+fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> (Option<i32>, String) {
+    let lock = File::open(site.path("m1/lock")).unwrap();
+    lock.lock().unwrap();
+    let read = |name| fs::read_to_string(site.path(name)).unwrap();
+    let before = read("m1/machine.toml");
+    let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
+    wait_until("the command has found the lock", || read("output").contains("waiting for another command"));
+    assert_eq!(read("m1/machine.toml"), before);
+    signal(&command, Signal::STOP);
+    let status = format!("/proc/{}/status", command.id());
+    wait_until("the command has stopped", || fs::read_to_string(&status).unwrap().contains("(stopped)"));
+    lock.unlock().unwrap();
+    meanwhile();
+    signal(&command, Signal::CONT);
+    (finish(command, TIMEOUT).status.code(), read("output"))
+}
+
+#[track_caller]
+fn assert_refused((code, output): (Option<i32>, String), text: &str) {
+    assert!(code == Some(6) && output.contains(text), "{code:?}: {output}");
+}
+
+#[test]
+fn commands_wait_while_the_service_or_another_command_changes_the_machine() {
+    let site = Site::founded("a b c d");
+    site.until_whole(1, 4);
+    for line in [
+        "disks remove d",
+        "disks add e --same-disk",
+        "disks replace c f --same-disk --force",
+        &format!("join {} --s3-listen {}:9000", site.invite("gateway"), site.address(1)),
+        "certs renew --recovery-key recovery.key",
+        "leave --yes --force",
+    ] {
+        let (code, output) = overtake(&site, line, || {});
+        assert_eq!(code, Some(0), "{output}");
+    }
+}
+
+#[test]
+fn a_replacement_that_has_waited_checks_again() {
+    let site = Site::founded("a b c d");
+    site.until_whole(1, 4);
+    let remove = || drop(site.run(1, "disks remove d").succeeds());
+    assert_refused(overtake(&site, "disks replace d new --same-disk --force", remove), "removed storage-4");
+
+    site.stop(1);
+    fs::rename(site.path("c"), site.path("unmounted")).unwrap();
+    site.start(1);
+    site.until_state("storage-3", "dead");
+    let mount = || {
+        fs::rename(site.path("unmounted"), site.path("c")).unwrap();
+        site.until_state("storage-3", "alive");
+    };
+    assert_refused(overtake(&site, "disks replace storage-3 new --same-disk", mount), "still works");
+    assert!(!site.path("new").exists());
+}
+
+#[test]
+fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
+    let site = Site::new();
+    site.run(2, &format!("init --data a {}", site.host(2))).succeeds();
+    site.start(2);
+    site.until_whole(1, 1);
+    let invitation = site.invite("storage --uses 3");
+    site.join(1, &invitation, "--data b").succeeds();
+    for (line, disk) in [("leave --yes --force", "c"), ("disks add new --same-disk", "d")] {
+        let join_again = || {
+            site.run(1, "leave --yes --force").succeeds();
+            site.join(1, &invitation, &format!("--data {disk}")).succeeds();
+        };
+        assert_refused(overtake(&site, line, join_again), "joined again meanwhile");
+        assert!(site.path("m1/host.key").exists());
+    }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the test acts as another program")]
+fn the_port_of_a_node_is_free_when_its_removal_returns() {
+    let site = Site::founded("a b c d");
+    site.until_whole(1, 4);
+    site.run(1, "disks remove d").succeeds();
+    let _other = UdpSocket::bind((site.address(1), 7005)).unwrap();
+    site.run(1, "disks add e --same-disk").fails(1, "`port` in machine.toml");
+
+    fs::remove_file(site.path("m1/host.key")).unwrap();
+    site.run(1, "leave --yes --force").succeeds();
+    for port in 7001..=7004 {
+        UdpSocket::bind((site.address(1), port)).unwrap();
+    }
+}

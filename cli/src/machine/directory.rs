@@ -139,7 +139,7 @@ impl MachineDirectory {
     /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again. Fails if the machine has left its cluster since `known` was read.
     pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(File, MachineFile), Failure> {
         let (lock, file) = (self.lock().await?, self.read()?);
-        if (file.cluster, file.id) != (known.cluster, known.id) {
+        if !file.is_same_host(known) {
             return Err(Failure::new(Exit::Refused, "this machine has left its cluster and joined again meanwhile")
                 .hint("see `dfs-cli disks list` before you repeat this command"));
         }
@@ -151,8 +151,8 @@ impl MachineDirectory {
         LockFile(self.path("service.lock"))
     }
 
-    /// Returns the lock that a gateway holds while it has its port.
-    pub fn gateway_lock(&self, name: impl Display) -> LockFile {
+    /// Returns the lock that a node holds while it runs. A gateway takes it when it has its port; any other node cannot start without it.
+    pub fn node_lock(&self, name: impl Display) -> LockFile {
         LockFile(self.path(format!("{name}.lock")))
     }
 
@@ -221,7 +221,8 @@ impl MachineDirectory {
     }
 
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
-        self.remove(&format!("{name}.key")).and_then(|()| self.remove(&format!("{name}.pem")))
+        // The lock is last: it keeps a node from starting while it has a key.
+        ["key", "pem", "lock"].iter().try_for_each(|kind| self.remove(&format!("{name}.{kind}")))
     }
 
     /// Reads the private key with this name. Returns `None` if there is none.

@@ -72,6 +72,11 @@ pub struct RoleTables {
 }
 
 impl MachineFile {
+    /// Returns false if the machine has left its cluster and joined again between the two versions of the file.
+    pub fn is_same_host(&self, other: &MachineFile) -> bool {
+        (self.cluster, self.id) == (other.cluster, other.id)
+    }
+
     pub fn nodes_of(&self, role: Role) -> impl Iterator<Item = &MachineNode> {
         self.nodes.iter().filter(move |node| node.name.role == role)
     }

@@ -6,4 +6,5 @@ pub mod init;
 pub mod invite;
 pub mod join;
 pub mod leave;
+mod retirement;
 pub mod serve;

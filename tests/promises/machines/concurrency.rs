@@ -24,6 +24,18 @@ fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> (Option<i32>, 
     (finish(command, TIMEOUT).status.code(), read("output"))
 }
 
+/// Returns a cluster of machine 2, and an invitation. Machine 1 has joined with the disk `b`, but has never started.
+fn joined() -> (Site, String) {
+    let site = Site::new();
+    site.run(2, &format!("init --data a {}", site.host(2))).succeeds();
+    site.start(2);
+    site.until_whole(1, 1);
+    site.admin("settings set replication=1").succeeds();
+    let invitation = site.invite("storage --uses 3");
+    site.join(1, &invitation, "--data b").succeeds();
+    (site, invitation)
+}
+
 #[track_caller]
 fn assert_refused((code, output): (Option<i32>, String), text: &str) {
     assert!(code == Some(6) && output.contains(text), "{code:?}: {output}");
@@ -67,12 +79,7 @@ fn a_replacement_that_has_waited_checks_again() {
 
 #[test]
 fn a_command_that_has_waited_leaves_a_newer_membership_alone() {
-    let site = Site::new();
-    site.run(2, &format!("init --data a {}", site.host(2))).succeeds();
-    site.start(2);
-    site.until_whole(1, 1);
-    let invitation = site.invite("storage --uses 3");
-    site.join(1, &invitation, "--data b").succeeds();
+    let (site, invitation) = joined();
     for (line, disk) in [("leave --yes --force", "c"), ("disks add new --same-disk", "d")] {
         let join_again = || {
             site.run(1, "leave --yes --force").succeeds();
@@ -97,4 +104,52 @@ fn the_port_of_a_node_is_free_when_its_removal_returns() {
     for port in 7001..=7004 {
         UdpSocket::bind((site.address(1), port)).unwrap();
     }
+}
+
+#[test]
+fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
+    let (site, _) = joined();
+    // The test has the lock in place of a node that hangs at its start.
+    let lock = File::create(site.path("m1/storage-2.lock")).unwrap();
+    lock.lock().unwrap();
+    site.run(1, "disks remove b").fails(5, "has not registered");
+    lock.unlock().unwrap();
+
+    let start = || {
+        site.start(1);
+        wait_until("the node has tried to start", || {
+            site.log(1).contains("is being removed") || site.states().len() > 1
+        });
+    };
+    let (code, output) = overtake(&site, "disks remove b", start);
+    assert_eq!((code, site.states().len()), (Some(0), 1), "{output}");
+}
+
+#[test]
+fn leave_also_drains_a_disk_that_was_added_meanwhile() {
+    let (site, _) = joined();
+    site.start(1);
+    site.until_whole(1, 2);
+    let add = || {
+        assert!(!site.states().contains_key("storage-2"), "the drain needs no lock");
+        site.run(1, "disks add c --same-disk").succeeds();
+        site.until_state("storage-3", "alive");
+        site.put(1);
+    };
+    let (code, output) = overtake(&site, "leave --yes", add);
+    assert!(code == Some(0) && output.contains("storage-3 is draining"), "{output}");
+    site.check(1);
+}
+
+#[test]
+fn a_service_that_has_missed_a_leave_ends() {
+    let (site, invitation) = joined();
+    site.start(1);
+    site.until_whole(1, 2);
+    signal(&site.services.borrow()[&1], Signal::STOP);
+    assert!(site.run(1, "leave --yes").succeeds().stderr.contains("has not stopped storage-2"));
+    site.join(1, &invitation, "--data c --port 7101").succeeds();
+    signal(&site.services.borrow()[&1], Signal::CONT);
+    wait_until("the service ends", || site.log(1).contains("start the service again"));
+    assert_eq!(site.stop(1), Some(1));
 }

@@ -2,6 +2,7 @@
 
 mod replace;
 
+use super::retirement::retire;
 use super::serve;
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
@@ -12,14 +13,13 @@ use crate::machine::enrolment::{self, CheckArgs, Enrolment};
 use crate::machine::file::{MachineFile, MachineNode};
 use crate::machine::probe::{self, DiskCondition};
 use crate::machine::{network, original};
-use crate::verb::admin::nodes::{self, mode};
+use crate::verb::admin::nodes;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::NodeMode;
 use dfs_transport::world::World;
 use futures_util::future::join_all;
 use replace::ReplaceArgs;
@@ -256,7 +256,7 @@ async fn remove(
     }
     original::check(file, node, &client.admin().nodes().await?)?;
     // The drain runs without the lock, because it may need the room that `disks add` makes.
-    retire(client, &[node.name]).await?;
+    let _node_locks = retire(directory, client, &[node.name]).await?;
     let (_lock, mut file) = directory.lock_and_read(file).await?;
     let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
     directory.write(&file)?;
@@ -266,20 +266,5 @@ async fn remove(
     serve::wait_for_stop(directory, &removed, is_stopped).await?;
     // The directory may have the disk of another node.
     note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
-    Ok(())
-}
-
-/// Drains and removes those of these storage nodes that are in the cluster.
-pub async fn retire(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
-    let known = client.admin().nodes().await?.storage;
-    let nodes: Vec<NodeName> =
-        nodes.iter().copied().filter(|node| known.iter().any(|info| info.address.node == node.id)).collect();
-    mode::begin_drains(client, &nodes).await?;
-    for node in &nodes {
-        mode::follow_drain(client, *node).await?;
-    }
-    for node in nodes {
-        client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
-    }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `leave`: takes this machine out of its cluster. Each step can be repeated, so the command can be interrupted.
 
-use super::{disks, serve};
+use super::retirement::retire;
+use super::serve;
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
@@ -14,6 +15,7 @@ use dfs_client::{Client, ClientError};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{JoinRefusal, MetadataNodeInfo};
+use std::fs::File;
 
 const EXAMPLES: &str = "\
 Example:
@@ -45,13 +47,14 @@ impl LeaveArgs {
             {
                 return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
             }
-            let (_lock, file) = directory.lock_and_read(&file).await?;
-            if !self.force {
+            let (_locks, file) = if self.force {
+                directory.lock_and_read(&file).await.map(|(lock, file)| (vec![lock], file))?
+            } else {
                 let client = directory.client(&world, &file)?;
-                let outcome = leave(&client, &file).await;
+                let outcome = leave(&directory, &client, file).await;
                 client.close().await;
-                outcome?;
-            }
+                outcome?
+            };
             self.forget(&directory, &file)?;
             // The service itself has to end: it cannot serve the next cluster.
             serve::wait_for_stop(&directory, &file.nodes, async || false).await
@@ -77,7 +80,28 @@ impl LeaveArgs {
     }
 }
 
-async fn leave(client: &Client, file: &MachineFile) -> Result<(), Failure> {
+/// Removes all nodes and the host from the cluster. Returns the locks to keep until the keys are deleted, and the present `machine.toml`.
+async fn leave(
+    directory: &MachineDirectory,
+    client: &Client,
+    mut file: MachineFile,
+) -> Result<(Vec<File>, MachineFile), Failure> {
+    loop {
+        let member = check(client, &file).await?;
+        let storage: Vec<_> = file.nodes_of(Role::Storage).map(|node| node.name).collect();
+        let mut locks = retire(directory, client, &storage).await?;
+        let (lock, present) = directory.lock_and_read(&file).await?;
+        if present.nodes == file.nodes {
+            locks.push(lock);
+            return remove_host(client, &present, member).await.map(|()| (locks, present));
+        }
+        // Another command has changed the nodes during the drain.
+        file = present;
+    }
+}
+
+/// Fails if the machine cannot leave. Returns its metadata node, if that is a member.
+async fn check(client: &Client, file: &MachineFile) -> Result<Option<NodeName>, Failure> {
     let known = client.admin().nodes().await.map_err(|error| match error {
         // The host may be removed, or only its key may be revoked while its nodes still have data.
         ClientError::Refused(Refusal::Revoked) => {
@@ -92,8 +116,11 @@ async fn leave(client: &Client, file: &MachineFile) -> Result<(), Failure> {
     if let Some(own) = own {
         check_majority(own, &known.metadata)?;
     }
-    disks::retire(client, &file.nodes_of(Role::Storage).map(|node| node.name).collect::<Vec<_>>()).await?;
-    if let Some(own) = own {
+    Ok(own)
+}
+
+async fn remove_host(client: &Client, file: &MachineFile, member: Option<NodeName>) -> Result<(), Failure> {
+    if let Some(own) = member {
         client.admin().remove_metadata_node(own.id).await.map_err(|error| {
             Failure::from(error).hint("the storage nodes are removed already; see `dfs-cli status`, and run this again")
         })?;

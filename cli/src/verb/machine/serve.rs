@@ -80,8 +80,16 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
         loop {
             sleep(TICK).await;
             match directory.find() {
-                Ok(Some(file)) => children.follow(&file.nodes),
-                Ok(None) => return tracing::info!("this machine has left its cluster"),
+                Ok(Some(new)) if new.is_same_host(&file) => children.follow(&new.nodes),
+                // systemd restarts a service that fails.
+                Ok(Some(_)) => {
+                    return Err(Failure::new(Exit::Failure, "this machine has left its cluster and joined again")
+                        .hint("start the service again"));
+                }
+                Ok(None) => {
+                    tracing::info!("this machine has left its cluster");
+                    return Ok(());
+                }
                 Err(failure) => {
                     tracing::warn!("the nodes stay as they are: {}", failure.message);
                     children.tend();
@@ -90,8 +98,9 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
             notifier.report(&children.status());
         }
     };
+    let mut outcome = Ok(());
     tokio::select! {
-        () = supervise => {}
+        ended = supervise => outcome = ended,
         () = follow_members(world, directory, &file, &client) => {}
         () = interrupt.received() => tracing::info!("shutting down"),
     }
@@ -105,7 +114,7 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
             () = interrupt.received() => break,
         }
     }
-    Ok(())
+    outcome
 }
 
 /// Waits for the service to stop `nodes`, which `machine.toml` no longer has, so that their ports and disks are free. Returns when

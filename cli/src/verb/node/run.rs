@@ -143,7 +143,7 @@ impl NodeArgs {
             daemon::end_with(parent)?;
         }
         runtime::avoid_huge_pages();
-        let lock = machine.map(|machine| machine.gateway_lock(settings.name()));
+        let lock = machine.map(|machine| machine.node_lock(settings.name()));
         gateway::run(&settings, lock, logging::start(settings.name(), &settings.log_level, settings.log_format, None)?)
     }
 

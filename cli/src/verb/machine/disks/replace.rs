@@ -124,7 +124,7 @@ async fn check_lost(client: &Client, node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         let is_well = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
         let failure = Failure::new(Exit::Refused, format_args!("{node} still works"))
-            .hint("stop the service, and run this again");
+            .hint("stop the service, and run this again ten seconds later");
         return if is_well { Err(failure) } else { Ok(()) };
     }
     let Some(info) = nodes.storage.iter().find(|info| info.address.node == node.id) else {

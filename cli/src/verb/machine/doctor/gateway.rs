@@ -36,7 +36,7 @@ pub async fn check(
     let problem = |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
     Ok(match step(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
-        Ok(_) if !directory.gateway_lock(name).is_held()? => Finding::problem(
+        Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(
             "nodes",
             format_args!("{name} does not serve {listen}, although a program listens there"),
             format!("find it with `ss -ltnp sport {}`, and stop it", listen.port()),

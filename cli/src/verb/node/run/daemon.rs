@@ -52,7 +52,9 @@ pub fn run(
     let threads = if settings.name().role == Role::Metadata { METADATA_THREADS_MAX } else { THREADS_MAX };
     let work = async move {
         let mut interrupt = Interrupt::listen()?;
+        let mut _lock = None;
         if let Some(disk) = disk {
+            _lock = Some(disk.lock().await?);
             disk.check_label()?;
             settings.may_be_empty = disk.is_new();
         }

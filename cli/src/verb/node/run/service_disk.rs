@@ -8,7 +8,7 @@ use crate::machine::label::{self, DiskLabel, MOUNT_ADVICE};
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::world::Scope;
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -30,6 +30,12 @@ impl ServiceDisk {
     pub fn new(machine: MachineDirectory, settings: &NodeSettings) -> Result<ServiceDisk, Failure> {
         let label = DiskLabel { node: settings.name(), cluster: machine.read()?.cluster };
         Ok(ServiceDisk { machine, path: settings.data.clone(), label })
+    }
+
+    /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.
+    pub async fn lock(&self) -> Result<File, Failure> {
+        let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
+        lock.ok_or_else(|| Failure::new(Exit::Failure, "the node is being removed, or its last process has not ended"))
     }
 
     /// Fails if the directory is that of another node. Without a label, the cluster still compares the id of the store.

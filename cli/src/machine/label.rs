@@ -83,6 +83,11 @@ pub fn exists(directory: &Path) -> bool {
     [NEW, SETTLED].iter().any(|name| directory.join(name).exists())
 }
 
+/// Returns true if a cluster has accepted the node of this directory.
+pub fn is_settled(directory: &Path) -> bool {
+    directory.join(SETTLED).exists()
+}
+
 /// Ends the permission to start without data.
 pub fn settle(directory: &Path) -> io::Result<()> {
     fs::rename(directory.join(NEW), directory.join(SETTLED))?;

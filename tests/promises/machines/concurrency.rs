@@ -113,6 +113,7 @@ fn a_node_that_is_removed_before_it_has_registered_gets_no_data() {
     let lock = File::create(site.path("m1/storage-2.lock")).unwrap();
     lock.lock().unwrap();
     site.run(1, "disks remove b").fails(5, "has not registered");
+    site.run(1, "disks replace b new").fails(5, "has not registered");
     lock.unlock().unwrap();
 
     let start = || {

@@ -1,4 +1,4 @@
-//! Tests when `leave` refuses.
+//! Tests when `leave` and `disks` refuse to give up a node.
 
 use super::Site;
 use crate::cluster::wait_until;
@@ -29,4 +29,27 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     site.run(3, "leave --yes").fails(11, "cannot check that its data has moved");
     assert!(site.path("m3/machine.toml").exists());
     assert_eq!(site.json("nodes")["storage"][2]["mode"], "active");
+}
+
+#[test]
+fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
+    let site = Site::founded("a");
+    site.join(2, &site.invite("storage"), "--data b").succeeds();
+    site.admin(&format!("meta backup {}", site.path("backup").display())).succeeds();
+    site.run(2, "disks add c --same-disk").succeeds();
+    site.start(2);
+    wait_until("the nodes have registered", || ["b/NODE", "c/NODE"].iter().all(|name| site.path(name).exists()));
+    site.stop(2);
+    site.stop(1);
+    fs::remove_dir_all(site.path("m1/metadata-1")).unwrap();
+    site.run(1, "meta recover --from backup --recovery-key recovery.key").succeeds();
+    site.start(1);
+    site.run(2, "certs renew --recovery-key recovery.key").succeeds();
+    wait_until("the cluster responds", || site.run(2, "disks list").code == 0);
+
+    for line in ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"] {
+        site.run(2, line).fails(6, "its disk may have chunks");
+    }
+    fs::rename(site.path("c"), site.path("unmounted")).unwrap();
+    assert!(site.run(2, "disks remove storage-3").succeeds().stderr.contains("nothing was moved"));
 }

@@ -118,9 +118,9 @@ impl DisksArgs {
             async |world, client| match &self.verb {
                 DisksVerb::List { json, .. } => list(&directory, &file, client, *json).await,
                 DisksVerb::Add { data, checks, .. } => add(world, &directory, &file, client, data, *checks).await,
-                DisksVerb::Replace(arguments) => arguments.run(&directory, &file, client).await,
+                DisksVerb::Replace(arguments) => arguments.run(world, &directory, &file, client).await,
                 DisksVerb::Remove { disk, .. } => {
-                    remove(&directory, &file, client, disk.find(&directory, &file)?).await
+                    remove(world, &directory, &file, client, disk.find(&directory, &file)?).await
                 }
             },
         )
@@ -245,6 +245,7 @@ async fn add(
 }
 
 async fn remove(
+    world: &World,
     directory: &MachineDirectory,
     file: &MachineFile,
     client: &Client,
@@ -255,8 +256,7 @@ async fn remove(
             .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;
-    // The drain runs without the lock, because it may need the room that `disks add` makes.
-    let _node_locks = retire(directory, client, &[node.name]).await?;
+    let unknown = retire(world, directory, client, &[node]).await?;
     let (_lock, mut file) = directory.lock_and_read(file).await?;
     let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
     directory.write(&file)?;
@@ -264,7 +264,11 @@ async fn remove(
     // If another command has removed the node, a new one may have its port.
     let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
     serve::wait_for_stop(directory, &removed, is_stopped).await?;
-    // The directory may have the disk of another node.
-    note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
+    if unknown.is_empty() {
+        // The directory may have the disk of another node.
+        note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
+    } else {
+        note(format_args!("removed {}; the cluster did not know it, so nothing was moved", node.name));
+    }
     Ok(())
 }

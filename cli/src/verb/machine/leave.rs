@@ -15,6 +15,7 @@ use dfs_client::{Client, ClientError};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{JoinRefusal, MetadataNodeInfo};
+use dfs_transport::world::World;
 use std::fs::File;
 
 const EXAMPLES: &str = "\
@@ -51,7 +52,7 @@ impl LeaveArgs {
                 directory.lock_and_read(&file).await.map(|(lock, file)| (vec![lock], file))?
             } else {
                 let client = directory.client(&world, &file)?;
-                let outcome = leave(&directory, &client, file).await;
+                let outcome = leave(&world, &directory, &client, file).await;
                 client.close().await;
                 outcome?
             };
@@ -82,14 +83,15 @@ impl LeaveArgs {
 
 /// Removes all nodes and the host from the cluster. Returns the locks to keep until the keys are deleted, and the present `machine.toml`.
 async fn leave(
+    world: &World,
     directory: &MachineDirectory,
     client: &Client,
     mut file: MachineFile,
 ) -> Result<(Vec<File>, MachineFile), Failure> {
     loop {
         let member = check(client, &file).await?;
-        let storage: Vec<_> = file.nodes_of(Role::Storage).map(|node| node.name).collect();
-        let mut locks = retire(directory, client, &storage).await?;
+        let storage: Vec<_> = file.nodes_of(Role::Storage).collect();
+        let mut locks = retire(world, directory, client, &storage).await?;
         let (lock, present) = directory.lock_and_read(&file).await?;
         if present.nodes == file.nodes {
             locks.push(lock);

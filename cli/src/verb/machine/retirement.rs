@@ -4,49 +4,66 @@
 
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
+use crate::command::runtime::blocking;
 use crate::machine::directory::MachineDirectory;
+use crate::machine::file::MachineNode;
+use crate::machine::label;
 use crate::verb::admin::nodes::mode;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::NodeMode;
+use dfs_transport::world::World;
 use std::fs::File;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a node that has just started may need to register.
-const REGISTER_WITHIN: Duration = Duration::from_secs(15);
+pub const REGISTER_WITHIN: Duration = Duration::from_secs(15);
 /// The pause between two questions whether it has.
-const RETRY: Duration = Duration::from_millis(500);
+pub const RETRY: Duration = Duration::from_millis(500);
+/// How long a disk has to show its label.
+const DISK_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the cluster knows about a node.
 enum Registration {
     Registered,
     Removed,
-    /// The node has never registered, and cannot while this lock is held.
+    /// The cluster does not know the node, and it cannot register while this lock is held.
     Prevented(File),
 }
 
-/// Drains and removes these storage nodes. Returns the locks of those that have never registered; keep them until their keys are deleted.
+/// Drains and removes these storage nodes. Returns the locks of those that the cluster does not know; keep them until their keys are deleted.
 ///
 /// Do not hold the lock of the machine meanwhile: a drain may need `disks add` or `certs renew`.
-pub async fn retire(directory: &MachineDirectory, client: &Client, nodes: &[NodeName]) -> Result<Vec<File>, Failure> {
-    let ids: Vec<_> = nodes.iter().map(|node| node.id).collect();
+pub async fn retire(
+    world: &World,
+    directory: &MachineDirectory,
+    client: &Client,
+    nodes: &[&MachineNode],
+) -> Result<Vec<File>, Failure> {
+    let ids: Vec<_> = nodes.iter().map(|node| node.name.id).collect();
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
     let listed = client.admin().nodes().await?.storage;
-    let (mut registered, unlisted): (Vec<NodeName>, Vec<NodeName>) =
-        nodes.iter().partition(|node| listed.iter().any(|info| info.address.node == node.id));
-    let mut locks = Vec::new();
-    for node in unlisted {
-        match settle(directory, client, node).await? {
-            Registration::Registered => registered.push(node),
+    let (mut registered, mut locks) = (Vec::new(), Vec::new());
+    for node in nodes {
+        let is_listed = listed.iter().any(|info| info.address.node == node.name.id);
+        match if is_listed { Registration::Registered } else { settle(directory, client, node.name).await? } {
+            Registration::Registered => registered.push(node.name),
             Registration::Removed => {}
-            Registration::Prevented(lock) => locks.push(lock),
+            Registration::Prevented(lock) => {
+                check_unused(world, directory, node).await?;
+                locks.push(lock);
+            }
         }
     }
     mode::begin_drains(client, &registered).await?;
     for node in &registered {
-        mode::follow_drain(client, *node).await?;
+        match mode::follow_drain(client, *node).await {
+            // Another command has removed it.
+            Err(failure) if failure.exit == Exit::NotFound => {}
+            drained => drained?,
+        }
     }
     for node in registered {
         client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
@@ -60,14 +77,38 @@ async fn settle(directory: &MachineDirectory, client: &Client, node: NodeName) -
     while Instant::now() < end {
         // The lock comes first, so that the reply stays true.
         let lock = directory.node_lock(node).try_acquire().await?;
-        match (client.admin().set_node_mode(node.id, NodeMode::Draining).await, lock) {
-            (Ok(()), _) => return Ok(Registration::Registered),
-            (Err(ClientError::Refused(Refusal::NodeRemoved)), _) => return Ok(Registration::Removed),
-            (Err(ClientError::Refused(Refusal::UnknownNode)), Some(lock)) => return Ok(Registration::Prevented(lock)),
-            (Err(ClientError::Refused(Refusal::UnknownNode)), None) => sleep(RETRY).await,
-            (Err(error), _) => return Err(error.into()),
+        match client.admin().set_node_mode(node.id, NodeMode::Draining).await {
+            Ok(()) => return Ok(Registration::Registered),
+            Err(ClientError::Refused(Refusal::NodeRemoved)) => return Ok(Registration::Removed),
+            // After a recovery from an older backup, the cluster may not even know that the node is of this host.
+            Err(ClientError::Refused(Refusal::UnknownNode | Refusal::NotPermitted)) => match lock {
+                Some(lock) => return Ok(Registration::Prevented(lock)),
+                None => sleep(RETRY).await,
+            },
+            Err(error) => return Err(error.into()),
         }
     }
-    Err(Failure::new(Exit::Unavailable, format_args!("{node} runs but has not registered, so it could still get data"))
-        .hint("see `dfs-cli doctor`; or restart the service without its disk, and run this again"))
+    Err(unsettled(node))
+}
+
+/// Describes a node whose lock is held, and of which the cluster has heard nothing in time.
+pub fn unsettled(node: NodeName) -> Failure {
+    Failure::new(
+        Exit::Unavailable,
+        format_args!("{node} has not registered, but it runs or another command removes it"),
+    )
+    .hint("see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run this again")
+}
+
+/// Fails if a node that the cluster does not know has used its disk. That happens after a recovery from an older backup.
+pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &MachineNode) -> Result<(), Failure> {
+    let data = directory.data_of(node).unwrap_or_default();
+    if let Ok(Ok(false)) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&data))).await {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Refused,
+        format_args!("the cluster does not know {}, but its disk may have chunks", node.name),
+    )
+    .hint("start the service, and run this again when the node is alive; to give the chunks up, unmount the disk"))
 }

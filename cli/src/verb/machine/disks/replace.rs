@@ -7,11 +7,15 @@ use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::{DiskArgs, NamedPath, NewDirectory};
 use crate::machine::file::{MachineFile, MachineNode};
 use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
+use crate::verb::machine::retirement::{REGISTER_WITHIN, RETRY, check_unused, unsettled};
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::Client;
+use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
-use dfs_core::wire::metadata::Health;
+use dfs_core::wire::metadata::{Health, StorageNodeInfo};
+use dfs_transport::world::World;
+use std::fs::File;
+use tokio::time::{Instant, sleep};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,7 +51,13 @@ pub struct ReplaceArgs {
 }
 
 impl ReplaceArgs {
-    pub async fn run(&self, directory: &MachineDirectory, known: &MachineFile, client: &Client) -> Result<(), Failure> {
+    pub async fn run(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+        known: &MachineFile,
+        client: &Client,
+    ) -> Result<(), Failure> {
         // If the disk hangs, then here, where this process keeps no other command from the lock.
         let chosen = self.old.find(directory, known)?;
         self.check_disk(directory, known, chosen)?;
@@ -58,8 +68,14 @@ impl ReplaceArgs {
                 .hint("see `dfs-cli disks list`"));
         };
         let (disk, warning) = self.check_disk(directory, &file, chosen)?;
+        let mut _node_lock = None;
         if !self.force {
-            check_lost(client, name).await?;
+            let nodes;
+            (_node_lock, nodes) = wait_for_state(directory, client, name).await?;
+            if name.role == Role::Storage && storage_info(&nodes, name).is_none() && !self.keep_data {
+                check_unused(world, directory, chosen).await?;
+            }
+            check_lost(client, &nodes, name).await?;
         }
 
         disk.prepare(file.label_of(chosen))?;
@@ -118,16 +134,38 @@ impl ReplaceArgs {
     }
 }
 
+fn storage_info(nodes: &ClusterNodes, node: NodeName) -> Option<&StorageNodeInfo> {
+    nodes.storage.iter().find(|info| info.address.node == node.id)
+}
+
+/// Waits while a storage node is starting, because it is about to get data. Returns the lock of a node that does not run, and all nodes.
+async fn wait_for_state(
+    directory: &MachineDirectory,
+    client: &Client,
+    node: NodeName,
+) -> Result<(Option<File>, ClusterNodes), Failure> {
+    let end = Instant::now() + REGISTER_WITHIN;
+    while Instant::now() < end {
+        let (lock, nodes) = (directory.node_lock(node).try_acquire().await?, client.admin().nodes().await?);
+        let is_known =
+            |info: &StorageNodeInfo| info.load.is_some() || matches!(info.health, Health::Suspect | Health::Dead);
+        if lock.is_some() || node.role != Role::Storage || storage_info(&nodes, node).is_some_and(is_known) {
+            return Ok((lock, nodes));
+        }
+        sleep(RETRY).await;
+    }
+    Err(unsettled(node))
+}
+
 /// Fails if the cluster still needs the old disk of a node. Its copies stop counting when the node starts with the new one.
-async fn check_lost(client: &Client, node: NodeName) -> Result<(), Failure> {
-    let nodes = client.admin().nodes().await?;
+async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         let is_well = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
         let failure = Failure::new(Exit::Refused, format_args!("{node} still works"))
             .hint("stop the service, and run this again ten seconds later");
         return if is_well { Err(failure) } else { Ok(()) };
     }
-    let Some(info) = nodes.storage.iter().find(|info| info.address.node == node.id) else {
+    let Some(info) = storage_info(nodes, node) else {
         return Ok(());
     };
     if info.health == Health::Alive

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long a node that has just started may need to register.
 pub const REGISTER_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two questions whether it has.
+/// The pause between two checks of its registration.
 pub const RETRY: Duration = Duration::from_millis(500);
-/// How long a disk has to show its label.
+/// The timeout for reading the label of a disk.
 const DISK_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the cluster knows about a node.
@@ -33,7 +33,7 @@ enum Registration {
     Prevented(File),
 }
 
-/// Drains and removes these storage nodes. Returns the locks of those that the cluster does not know; keep them until their keys are deleted.
+/// Drains and removes these storage nodes. Returns the locks of unregistered nodes; keep them until their keys are deleted.
 ///
 /// Do not hold the lock of the machine meanwhile: a drain may need `disks add` or `certs renew`.
 pub async fn retire(
@@ -43,12 +43,15 @@ pub async fn retire(
     nodes: &[&MachineNode],
 ) -> Result<Vec<File>, Failure> {
     let ids: Vec<_> = nodes.iter().map(|node| node.name.id).collect();
+    // `begin_drains` checks this too, but `drain_or_lock` may begin a drain earlier.
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
     let listed = client.admin().nodes().await?.storage;
     let (mut registered, mut locks) = (Vec::new(), Vec::new());
     for node in nodes {
         let is_listed = listed.iter().any(|info| info.address.node == node.name.id);
-        match if is_listed { Registration::Registered } else { settle(directory, client, node.name).await? } {
+        let registration =
+            if is_listed { Registration::Registered } else { drain_or_lock(directory, client, node.name).await? };
+        match registration {
             Registration::Registered => registered.push(node.name),
             Registration::Removed => {}
             Registration::Prevented(lock) => {
@@ -72,10 +75,10 @@ pub async fn retire(
 }
 
 /// Waits until a node has registered or does not run. One that has registered begins to drain.
-async fn settle(directory: &MachineDirectory, client: &Client, node: NodeName) -> Result<Registration, Failure> {
+async fn drain_or_lock(directory: &MachineDirectory, client: &Client, node: NodeName) -> Result<Registration, Failure> {
     let end = Instant::now() + REGISTER_WITHIN;
     while Instant::now() < end {
-        // The lock comes first, so that the reply stays true.
+        // The lock comes first, so that the node cannot register after the reply.
         let lock = directory.node_lock(node).try_acquire().await?;
         match client.admin().set_node_mode(node.id, NodeMode::Draining).await {
             Ok(()) => return Ok(Registration::Registered),
@@ -88,11 +91,11 @@ async fn settle(directory: &MachineDirectory, client: &Client, node: NodeName) -
             Err(error) => return Err(error.into()),
         }
     }
-    Err(unsettled(node))
+    Err(registration_timeout(node))
 }
 
-/// Describes a node whose lock is held, and of which the cluster has heard nothing in time.
-pub fn unsettled(node: NodeName) -> Failure {
+/// Returns the error for a locked node that has not registered in time.
+pub fn registration_timeout(node: NodeName) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format_args!("{node} has not registered, but it runs or another command removes it"),

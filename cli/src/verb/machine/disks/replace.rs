@@ -7,7 +7,7 @@ use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::{DiskArgs, NamedPath, NewDirectory};
 use crate::machine::file::{MachineFile, MachineNode};
 use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
-use crate::verb::machine::retirement::{REGISTER_WITHIN, RETRY, check_unused, unsettled};
+use crate::verb::machine::retirement::{REGISTER_WITHIN, RETRY, check_unused, registration_timeout};
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::{Client, ClusterNodes};
@@ -58,7 +58,7 @@ impl ReplaceArgs {
         known: &MachineFile,
         client: &Client,
     ) -> Result<(), Failure> {
-        // If the disk hangs, then here, where this process keeps no other command from the lock.
+        // The first check runs without the lock, so that a hanging disk does not block other commands.
         let chosen = self.old.find(directory, known)?;
         self.check_disk(directory, known, chosen)?;
         let (_lock, mut file) = directory.lock_and_read(known).await?;
@@ -154,7 +154,7 @@ async fn wait_for_state(
         }
         sleep(RETRY).await;
     }
-    Err(unsettled(node))
+    Err(registration_timeout(node))
 }
 
 /// Fails if the cluster still needs the old disk of a node. Its copies stop counting when the node starts with the new one.

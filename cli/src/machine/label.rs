@@ -84,8 +84,8 @@ pub fn exists(directory: &Path) -> bool {
 }
 
 /// Returns true if a cluster has accepted the node of this directory.
-pub fn is_settled(directory: &Path) -> bool {
-    directory.join(SETTLED).exists()
+pub fn is_settled(directory: &Path) -> io::Result<bool> {
+    directory.join(SETTLED).try_exists()
 }
 
 /// Ends the permission to start without data.

@@ -51,5 +51,9 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
         site.run(2, line).fails(6, "its disk may have chunks");
     }
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
+    // A link to itself fails every read, like a broken disk.
+    std::os::unix::fs::symlink("c", site.path("c")).unwrap();
+    site.run(2, "disks remove storage-3").fails(6, "its disk may have chunks");
+    fs::remove_file(site.path("c")).unwrap();
     assert!(site.run(2, "disks remove storage-3").succeeds().stderr.contains("nothing was moved"));
 }

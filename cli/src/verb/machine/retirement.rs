@@ -104,9 +104,10 @@ pub fn registration_timeout(node: NodeName) -> Failure {
 }
 
 /// Fails if a node that the cluster does not know has used its disk. That happens after a recovery from an older backup.
+/// A disk that cannot be read counts as used.
 pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &MachineNode) -> Result<(), Failure> {
     let data = directory.data_of(node).unwrap_or_default();
-    if let Ok(Ok(false)) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&data))).await {
+    if let Ok(Ok(Ok(false))) = timeout(DISK_WITHIN, blocking(world, move || label::is_settled(&data))).await {
         return Ok(());
     }
     Err(Failure::new(

@@ -1,7 +1,7 @@
 //! `dfs-cli`: file commands, the node daemon and the launcher of local clusters in one program.
 //!
-//! This is a library so that tests can build the same program. [`main`] is the only public item. Each command has its
-//! own file in `verb/` or `lab/`.
+//! This is a library so that tests can build the same program with [`main`]. Each command has its own file in
+//! `verb/` or `lab/`.
 //!
 //! Deliberately absent: functions that other client programs need too (`dfs-client`), and the behaviour of nodes
 //! (`dfs-nodes` and the crates below it).
@@ -16,6 +16,8 @@ mod machine;
 mod s3;
 mod verb;
 mod view;
+
+pub use lab::launcher::PortReservations;
 
 use command::command_line::CommandLine;
 use command::exit::Exit;

@@ -1,7 +1,9 @@
 //! Starts local clusters for tests. A cluster is removed when the last test has dropped it.
 
+use dfs_cli::PortReservations;
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -23,6 +25,8 @@ pub fn this_build() -> &'static str {
 /// A running cluster whose data is in a temporary directory.
 pub struct Cluster {
     directory: TempDir,
+    /// Keeps other tests from taking the port of a node that is stopped.
+    ports: PortReservations,
     _permit: ClusterPermit,
 }
 
@@ -48,7 +52,11 @@ pub fn build(path: &str) -> Command {
 impl Cluster {
     /// Returns a cluster that has no nodes yet.
     pub fn empty() -> Cluster {
-        Cluster { _permit: ClusterPermit::acquire(), directory: TempDir::new().expect("a temporary directory") }
+        Cluster {
+            _permit: ClusterPermit::acquire(),
+            directory: TempDir::new().expect("a temporary directory"),
+            ports: PortReservations::default(),
+        }
     }
 
     /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes. It has no gateway and no user.
@@ -94,7 +102,20 @@ impl Cluster {
     pub fn launcher(&self, arguments: &[&str]) -> CommandResult {
         let mut command = executable();
         command.arg("cluster").args(arguments).arg("--dir").arg(self.path());
-        CommandResult::run(command)
+        let result = CommandResult::run(command);
+        if arguments[0] == "up"
+            && let Ok(record) = std::fs::read_to_string(self.path().join("cluster.toml"))
+        {
+            let record: toml::Table = record.parse().expect("TOML");
+            let ports: BTreeMap<String, u16> = record["ports"].clone().try_into().expect("ports");
+            self.ports.reserve(ports.into_values());
+        }
+        result
+    }
+
+    /// Returns an address for a further process. No other test gets it while this cluster exists.
+    pub fn free_address(&self) -> String {
+        format!("127.0.0.1:{}", self.ports.reserve_free(0).expect("a free port"))
     }
 
     /// Returns a command that connects to this cluster.

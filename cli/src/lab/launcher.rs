@@ -22,6 +22,7 @@ mod stop;
 pub use fault::follow_faults;
 pub use gateway::{DEV_USER, LocalS3};
 pub use layout::Layout;
+pub use port::PortReservations;
 pub use process::Process;
 pub use shape::{RequestedShape, Shape};
 
@@ -82,6 +83,7 @@ pub struct Launcher {
     end_with_parent: bool,
     /// Node processes that this launcher has started. It must reap them when they end.
     children: Mutex<Vec<(NodeName, Child)>>,
+    reservations: PortReservations,
 }
 
 impl Launcher {
@@ -91,7 +93,14 @@ impl Launcher {
         let own = Path::new("/proc/self/exe");
         let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own, &cause))?;
         let layout = Layout::of(directory)?;
-        Ok(Launcher { world: world.clone(), layout, executable, end_with_parent, children: Mutex::default() })
+        Ok(Launcher {
+            world: world.clone(),
+            layout,
+            executable,
+            end_with_parent,
+            children: Mutex::default(),
+            reservations: PortReservations::default(),
+        })
     }
 
     pub fn layout(&self) -> &Layout {
@@ -121,8 +130,8 @@ impl Launcher {
                 "use -m {metadata} -s {storage} -g {gateways}, or another name or directory with --cluster"
             )));
         }
+        record = ClusterRecord { shape, ports: self.choose_ports(shape, record.ports)?, ..record };
         if shape != old {
-            record = ClusterRecord { shape, ports: port::choose(&self.world, shape, record.ports)?, ..record };
             record.write(&self.layout.record())?;
         }
         self.create_certificates(&record)?;
@@ -160,7 +169,7 @@ impl Launcher {
             let message = format!("{} contains other files and no cluster", self.layout.root().display());
             return Err(Failure::new(Exit::AlreadyExists, message).hint("use another name or directory with --cluster"));
         }
-        let record = ClusterRecord { shape, ports: port::choose(&self.world, shape, BTreeMap::new())?, cluster: None };
+        let record = ClusterRecord { shape, ports: self.choose_ports(shape, BTreeMap::new())?, cluster: None };
         record.write(&self.layout.record())?;
         Ok(record)
     }
@@ -234,6 +243,7 @@ impl Launcher {
     pub async fn restart(&self, name: NodeName) -> Result<(), Failure> {
         let record = self.record_with(name)?;
         let _lock = DirectoryLock::acquire(&self.layout, LOCK_TIMEOUT).await?;
+        self.reservations.reserve(record.ports.get(&name).copied());
         if let Some(process) = self.running(name) {
             self.terminate(name, process).await?;
         }

@@ -5,7 +5,7 @@ use crate::cluster::{TIMEOUT, executable, finish, signal, wait_within};
 use crate::metrics::{metrics, value};
 use rustix::process::Signal;
 use std::fs::File;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Child;
 use tempfile::TempDir;
 
@@ -21,8 +21,7 @@ pub struct GatewayProcess {
 impl GatewayProcess {
     /// Starts a gateway with the settings of `gateway-1` and these further options.
     pub fn start(s3: &S3, options: &[&str]) -> GatewayProcess {
-        let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [address, metrics_address] = free.map(|listener| listener.local_addr().unwrap().to_string());
+        let [address, metrics_address] = [(); 2].map(|()| s3.cluster.free_address());
         let (mut command, directory) = (executable(), s3.cluster.scratch());
         command.args(["node", "gateway", "--config"]).arg(s3.cluster.settings_file("gateway-1"));
         command.args(["--listen", &address, "--metrics-listen", &metrics_address]).args(options);

@@ -9,7 +9,7 @@ use dfs_client::{ClientError, Tree};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
 use std::sync::Arc;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 impl Volume {
     /// Lets a program open a sealed file for writing if it empties the file, or if the file is still being written here.
@@ -48,7 +48,7 @@ impl Volume {
         let (opener, number) = (file.opener, file.inode.number());
         // `/proc` can wait for a process that itself waits for this request.
         let check = self.world.scope.blocking(move || processes.can_write(opener, number, name.as_bytes()));
-        matches!(timeout(CACHE_TIME, check).await, Ok(Ok(true)))
+        matches!(self.world.scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
     }
 
     /// Removes the name of a draft that is not published, and the version that has this name in the cluster.

@@ -38,6 +38,24 @@ fn each_file_that_a_program_writes_is_one_version() {
     assert!(versions(&s3, &mounted, "gone").is_empty());
 }
 
+/// The many descriptors make it likely that the mount is stopped while it looks for the one that is still open.
+#[test]
+fn a_mount_that_stands_still_publishes_no_unfinished_version() {
+    needs!("perl");
+    let (s3, mounted) = mounted("mount-standstill");
+    mounted.run(&format!(
+        r#"perl -e 'open $others[$_], "<", "/dev/null" or die for 0..900;
+        open F, ">", "f" or die; syswrite F, "one"; mkdir "$ENV{{LOCAL}}/busy";
+        while (-e "$ENV{{LOCAL}}/busy") {{ open G, ">&", F or die; close G or die }}
+        syswrite F, "two"; close F or die' &
+        cd $LOCAL; soon test -e busy
+        for _ in 1 2 3; do sleep 0.1; kill -STOP {mount}; sleep 1.2; kill -CONT {mount}; done
+        rmdir busy; wait $!"#,
+        mount = mounted.process.id()
+    ));
+    assert_eq!(versions(&s3, &mounted, "f"), [b"onetwo"]);
+}
+
 #[test]
 fn only_close_and_fsync_store_a_version() {
     needs!("perl");

@@ -16,13 +16,13 @@ fn every_transfer_stays_below_the_limit() {
     }
     // Each command moves 300 KiB, some of them in parallel transfers.
     for line in [
-        "upload file limited/file --chunk-size 64KiB",
-        "append --file file --name limited/log",
-        "download limited/log copy",
-        "cat limited/log",
-        "cp file dfs:limited/copy",
-        "sync tree dfs:limited/tree",
-        "sync dfs:limited/tree back",
+        "upload file throttled/file --chunk-size 64KiB",
+        "append --file file --name throttled/log",
+        "download throttled/log copy",
+        "cat throttled/log",
+        "cp file dfs:throttled/copy",
+        "sync tree dfs:throttled/tree",
+        "sync dfs:throttled/tree back",
     ] {
         let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>());
         command.args(["--bwlimit", "300K"]).current_dir(scratch.path());

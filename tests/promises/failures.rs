@@ -95,7 +95,7 @@ fn success_is_never_reported_below_the_write_quorum() {
 /// refuses different data.
 #[tokio::test]
 async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(1, 3);
     let writer = ChunkWriter::new(&cluster).await;
     let (content, other) = (bytes(200_000, 17), bytes(200_000, 18));
 
@@ -129,7 +129,7 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
 /// of another file, names another address as a replica, or uses the token of another client.
 #[tokio::test]
 async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(1, 3);
     let (owner, stranger) =
         (ChunkWriter::named(&cluster, "a79-owner").await, ChunkWriter::named(&cluster, "a79-other").await);
     let content = bytes(200_000, 79);
@@ -213,7 +213,7 @@ async fn a_client_cannot_act_as_a_storage_node() {
 /// another node.
 #[tokio::test]
 async fn a_stolen_storage_node_cannot_write_to_others() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::start(1, 3);
     let writer = ChunkWriter::named(&cluster, "a79-robbed").await;
     let thief = TestPeer::new(&cluster, Role::Storage, "2");
     let chunk = writer.write_request(0, 10).chunk();

@@ -202,19 +202,23 @@ fn files_written_right_after_the_start_keep_their_replicas() {
 fn status_works_while_nodes_are_down() {
     let cluster = fast_cluster(3, 3);
     cluster.put_replicated("file", &bytes(9_000_000, 52));
+    // A new leader listens for this long before it judges the nodes.
+    cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
     let leader = cluster.leader();
     for node in ["storage-3", &leader] {
         cluster.launcher(&["kill", node]).succeeds();
     }
-    let mut was_unknown = false;
+    wait_until("the new leader does not know yet", || {
+        let screen = cluster.run(&["status"]);
+        assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
+        screen.code == 0 && repair(&cluster).is_null() && screen.stdout.contains("repair     unknown")
+    });
+    shorten_windows(&cluster);
     wait_until("the missing copies are reported", || {
         let screen = cluster.run(&["status"]);
         assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
-        let repair = repair(&cluster);
-        was_unknown |= screen.code == 0 && repair.is_null() && screen.stdout.contains("repair     unknown");
-        repair["under_replicated_chunks"] == 3
+        repair(&cluster)["under_replicated_chunks"] == 3
     });
-    assert!(was_unknown, "a new leader does not know yet");
     let status = cluster.json(&["status"]);
     assert_eq!((&status["metadata"]["nodes"], &status["metadata"]["responding"]), (&3.into(), &2.into()));
     assert_eq!((&status["storage"]["alive"], &status["storage"]["dead"]), (&2.into(), &1.into()));

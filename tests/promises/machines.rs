@@ -45,8 +45,7 @@ impl Site {
         let site = Site::new();
         site.run(1, &format!("init --data {disks} --same-disk {}", site.host(1))).succeeds();
         site.start(1);
-        // On a busy machine, the first start can take longer than a command waits for a connection.
-        wait_until("the cluster responds", || site.admin("settings show").code == 0);
+        site.until_reachable(1);
         site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
             .succeeds();
         site
@@ -123,6 +122,11 @@ impl Site {
         let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
         table["settings"]["storage"] = toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
         table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
+        // As in `executable`, whose variable the service does not pass on. Larger MTU probes can fill the congestion window of a new
+        // connection, and quinn 0.11 then does not say why it closes (quinn-rs/quinn#2785).
+        for role in ["storage", "metadata"] {
+            table["settings"][role].as_table_mut().unwrap().insert("max_udp_payload_bytes".to_owned(), 1472.into());
+        }
         fs::write(settings, table.to_string()).unwrap();
         let log = File::options().append(true).create(true).open(self.path(&format!("m{machine}.log"))).unwrap();
         assert!(self.services.borrow_mut().insert(machine, command.stderr(log).spawn().unwrap()).is_none());
@@ -144,6 +148,11 @@ impl Site {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let nodes = self.json("nodes")["storage"].as_array().cloned().unwrap_or_default();
         nodes.iter().map(|node| (text(&node["name"]), text(&node["state"]))).collect()
+    }
+
+    /// Waits until the cluster responds to a machine. A start can take longer than a command waits for a connection.
+    pub fn until_reachable(&self, machine: u8) {
+        wait_until("the cluster responds", || self.run(machine, "disks list").code == 0);
     }
 
     pub fn until_state(&self, node: &str, state: &str) {

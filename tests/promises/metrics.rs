@@ -77,6 +77,8 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     let (entries_before, fsyncs_before) = (entries(), fsyncs());
     for number in 0..FILES {
         cluster.put(&format!("small/{number}"), &[7; 4096]);
+        // A replica that falls behind would flush two files together.
+        wait_until("each replica has flushed the file", || fsyncs() >= fsyncs_before + f64::from(3 * (number + 1)));
     }
     let entries = entries() - entries_before;
     wait_until("all replicas exist", || count_replicas() == u64::from(3 * (FILES + 1)));

@@ -163,12 +163,13 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     wait_until("three copies of each", || holders().iter().all(|holders| holders.len() == 3));
     let before = holders();
     assert_eq!(before.len(), CHUNKS);
-    let left: BTreeSet<u64> = BTreeSet::from([1, 2, 3]);
+    let lost = BTreeSet::from_iter(before[0].iter().copied().take(2));
+    let left = &BTreeSet::from_iter(1..=5) - &lost;
     let alone = before.iter().filter(|holders| holders.intersection(&left).count() == 1).count();
     assert!(alone > 0 && alone < CHUNKS, "by chance, {alone} of {CHUNKS} chunks have one copy left");
 
-    for node in ["storage-4", "storage-5"] {
-        cluster.launcher(&["kill", node]).succeeds();
+    for node in lost {
+        cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds();
     }
     cluster.run(&["settings", "set", "dead_after_ms=4s"]).succeeds();
     // After this restart, the metadata leader declares both nodes dead at the same time.

@@ -1,6 +1,6 @@
 //! Tests nodes that hang: the test pauses their processes with SIGSTOP.
 
-use crate::cluster::{Cluster, bytes};
+use crate::cluster::{Cluster, TIMEOUT, bytes, finish};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,9 @@ fn a_hanging_node_hardly_delays_readers() {
     cluster.put_replicated("file", &content);
     let took = |what: &str| {
         let began = Instant::now();
-        assert!(cluster.get("file") == content, "{what}");
+        // A download into a file would also measure how long this machine's disk takes for an fsync.
+        let output = finish(cluster.command(&["download", "-n", "file", "-o", "-"]).spawn().unwrap(), TIMEOUT);
+        assert!(output.status.success() && output.stdout == content, "{what}");
         began.elapsed()
     };
     let usual = took("no node paused");

@@ -23,14 +23,7 @@ fn root(site: &Site) -> Authority {
 fn client(site: &Site, world: &World, identity: Identity) -> Client {
     let seed: HostAddress = format!("{}:7001", site.address(1)).parse().unwrap();
     let timeout = Duration::from_secs(8);
-    let settings = ClientSettings {
-        connect_timeout: timeout,
-        operation_timeout: timeout,
-        // The tests need the reason why a node closes a connection. quinn 0.11 does not send it while the congestion window is full
-        // (quinn-rs/quinn#2785), and the large MTU probes of the loopback interface can fill that of a new connection.
-        max_udp_payload: Some(1452),
-        ..ClientSettings::default()
-    };
+    let settings = ClientSettings { connect_timeout: timeout, operation_timeout: timeout, ..ClientSettings::default() };
     Client::new(world, identity, [seed], settings).unwrap()
 }
 
@@ -156,6 +149,7 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     site.run(1, "serve").fails(8, "certs renew --recovery-key");
     site.run(1, "certs renew --recovery-key recovery.key").succeeds();
     site.start(1);
+    site.until_reachable(1);
     site.admin(&format!("certs admin bob --metadata {}:7001", site.address(1))).succeeds();
     site.until_whole(1, 2);
     site.check(1);
@@ -263,6 +257,7 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
     assert!(recovered.stderr.contains("dfs-cli disks replace metadata-3"), "{recovered:?}");
     (1..=3).for_each(|machine| site.start(machine));
     for machine in [2, 3] {
+        site.until_reachable(machine);
         site.run(machine, &format!("disks replace metadata-{machine}")).succeeds();
     }
     site.until_whole(3, 3);

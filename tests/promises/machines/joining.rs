@@ -135,6 +135,7 @@ fn an_interrupted_join_or_init_is_repeated() {
         site.run(1, &init).succeeds();
     }
     site.start(1);
+    site.until_reachable(1);
 
     // The cluster has counted the use, and the machine has ended before it wrote `machine.toml`.
     let line = site.invite("storage");

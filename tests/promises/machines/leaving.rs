@@ -45,7 +45,7 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     site.run(1, "meta recover --from backup --recovery-key recovery.key").succeeds();
     site.start(1);
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
-    wait_until("the cluster responds", || site.run(2, "disks list").code == 0);
+    site.until_reachable(2);
 
     for line in ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"] {
         site.run(2, line).fails(6, "its disk may have chunks");

@@ -103,6 +103,8 @@ fn aws_syncs_a_tree_in_both_directions() {
     User::new().run(
         r#"aws() { command aws --endpoint-url "$AWS_ENDPOINT_URL" "$@"; }
         aws s3 mb s3://tree
+        # Objects have times in whole seconds, so a file from the second of its upload would look newer.
+        find source -type f -exec touch -d '1 minute ago' {} +
         aws s3 sync source s3://tree/copy
         dfs-cli get -r tree/copy by-cli
         diff -r source by-cli

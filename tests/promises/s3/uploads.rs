@@ -3,7 +3,7 @@
 use super::gateway::GatewayProcess;
 use super::signature::{Signer, sha256};
 use super::{Response, S3};
-use crate::cluster::bytes;
+use crate::cluster::{TIMEOUT, bytes, wait_within};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha2::{Digest, Sha256};
 
@@ -19,8 +19,10 @@ fn checksum(content: &[u8]) -> String {
 #[track_caller]
 fn assert_empty(s3: &S3, bucket: &str) {
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), [""; 0]);
-    let listed = s3.cluster.json(&["list", "--all", "--prefix", &format!("{bucket}/")]);
-    assert_eq!(listed["open_uploads"], serde_json::json!([]), "{listed}");
+    // The gateway does not delay its response for an abort that takes long.
+    wait_within(TIMEOUT, "no upload is open", || {
+        s3.cluster.json(&["list", "--all", "--prefix", &format!("{bucket}/")])["open_uploads"] == serde_json::json!([])
+    });
 }
 
 #[test]

@@ -54,6 +54,7 @@ fn found() -> Site {
     site.network = RECORDED_NETWORK.to_owned();
     site.run(1, &format!("init --data a1 b1 --same-disk {}", site.host(1))).succeeds();
     site.start(1);
+    site.until_reachable(1);
     site.admin("settings set heartbeat_interval_ms=200ms delete_grace_ms=7d").succeeds();
     site.join(2, &site.invite("storage"), "--data a2").succeeds();
     site.start(2);

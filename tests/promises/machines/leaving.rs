@@ -57,3 +57,23 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     fs::remove_file(site.path("c")).unwrap();
     assert!(site.run(2, "disks remove storage-3").succeeds().stderr.contains("nothing was moved"));
 }
+
+#[test]
+fn only_a_drained_disk_can_be_wiped() {
+    let site = Site::founded("a");
+    site.until_whole(1, 1);
+    site.put(1);
+    site.stop(1);
+    fs::rename(site.path("a"), site.path("unmounted")).unwrap();
+    site.start(1);
+    site.until_state("storage-1", "dead");
+    site.run(1, "disks add b c --same-disk").succeeds();
+    ["storage-2", "storage-3"].iter().for_each(|node| site.until_state(node, "alive"));
+    site.admin("settings set replication=1").succeeds();
+    site.admin("nodes remove storage-1 --force").succeeds();
+
+    let forced = site.run(1, "disks remove storage-1").succeeds().stderr;
+    assert!(forced.contains("keep its disk") && !forced.contains("wiped"), "{forced}");
+    assert_ne!(site.admin("fsck").code, 0);
+    assert!(site.run(1, "disks remove c").succeeds().stderr.contains("can be wiped"));
+}

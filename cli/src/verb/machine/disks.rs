@@ -256,7 +256,7 @@ async fn remove(
             .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;
-    let unknown = retire(world, directory, client, &[node]).await?;
+    let retirement = retire(world, directory, client, &[node]).await?;
     let (_lock, mut file) = directory.lock_and_read(file).await?;
     let removed: Vec<_> = file.nodes.extract_if(.., |known| known.name == node.name).collect();
     directory.write(&file)?;
@@ -264,9 +264,14 @@ async fn remove(
     // If another command has removed the node, a new one may have its port.
     let is_stopped = async || removed.is_empty() || network::bind(&file, node.port).await.is_ok();
     serve::wait_for_stop(directory, &removed, is_stopped).await?;
-    if unknown.is_empty() {
+    if retirement.drained.contains(&node.name) {
         // The directory may have the disk of another node.
         note(format_args!("removed {0}; the disk whose file NODE names {0} can be wiped", node.name));
+    } else if retirement.locks.is_empty() {
+        note(format_args!(
+            "removed {}; it had already left the cluster, so keep its disk until `dfs-cli fsck` succeeds",
+            node.name
+        ));
     } else {
         note(format_args!("removed {}; the cluster did not know it, so nothing was moved", node.name));
     }

@@ -91,7 +91,7 @@ async fn leave(
     loop {
         let member = check(client, &file).await?;
         let storage: Vec<_> = file.nodes_of(Role::Storage).collect();
-        let mut locks = retire(world, directory, client, &storage).await?;
+        let mut locks = retire(world, directory, client, &storage).await?.locks;
         let (lock, present) = directory.lock_and_read(&file).await?;
         if present.nodes == file.nodes {
             locks.push(lock);

@@ -33,7 +33,15 @@ enum Registration {
     Prevented(File),
 }
 
-/// Drains and removes these storage nodes. Returns the locks of unregistered nodes; keep them until their keys are deleted.
+/// What [`retire`] has done.
+pub struct Retirement {
+    /// The nodes whose drain it has seen to the end. One that was removed otherwise may have the only copies of chunks.
+    pub drained: Vec<NodeName>,
+    /// The locks of unregistered nodes. Keep them until their keys are deleted.
+    pub locks: Vec<File>,
+}
+
+/// Drains and removes these storage nodes.
 ///
 /// Do not hold the lock of the machine meanwhile: a drain may need `disks add` or `certs renew`.
 pub async fn retire(
@@ -41,7 +49,7 @@ pub async fn retire(
     directory: &MachineDirectory,
     client: &Client,
     nodes: &[&MachineNode],
-) -> Result<Vec<File>, Failure> {
+) -> Result<Retirement, Failure> {
     let ids: Vec<_> = nodes.iter().map(|node| node.name.id).collect();
     // `begin_drains` checks this too, but `drain_or_lock` may begin a drain earlier.
     client.admin().check_retirement(&ids, NodeMode::Draining).await?;
@@ -61,17 +69,19 @@ pub async fn retire(
         }
     }
     mode::begin_drains(client, &registered).await?;
+    let mut drained = Vec::new();
     for node in &registered {
         match mode::follow_drain(client, *node).await {
+            Ok(()) => drained.push(*node),
             // Another command has removed it.
             Err(failure) if failure.exit == Exit::NotFound => {}
-            drained => drained?,
+            Err(failure) => return Err(failure),
         }
     }
     for node in registered {
         client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
     }
-    Ok(locks)
+    Ok(Retirement { drained, locks })
 }
 
 /// Waits until a node has registered or does not run. One that has registered begins to drain.

@@ -3,6 +3,7 @@
 use crate::chunk_writer::ChunkWriter;
 use crate::cluster::{Cluster, bytes, wait_until};
 use crate::peer::{TestPeer, deadline, destination};
+use crate::slow::PausedNode;
 use bytes::Bytes;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, NodeId, Role};
@@ -30,7 +31,11 @@ fn segments(cluster: &Cluster, node: &str) -> Vec<PathBuf> {
 pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
     let mut flipped = 0;
     for path in segments(cluster, node) {
-        let content = std::fs::read(&path).unwrap();
+        let mut content = std::fs::read(&path).unwrap();
+        // Most of a segment is still unused, and searching that would take seconds.
+        while let Some(used) = content.strip_suffix(&[0; 4096]) {
+            content.truncate(used.len());
+        }
         let file = std::fs::File::options().write(true).open(&path).unwrap();
         for place in
             content.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern).map(|(place, _)| place)
@@ -57,9 +62,12 @@ fn damaged_data_is_never_returned_and_another_replica_is_read() {
     for _ in 0..3 {
         assert!(cluster.get("file") == content);
     }
+    // Scrubbing may find the first damaged copy. Without a leader, it is not repaired before the last one is damaged.
+    let paused = PausedNode::new(&cluster, "metadata-1");
     for node in ["storage-1", "storage-2", "storage-3"] {
         assert_eq!(flip_bits(&cluster, node, &lost[150_000..150_032]), 1);
     }
+    drop(paused);
     let scratch = cluster.scratch();
     let file = scratch.path().join("copy");
     cluster.download("lost", &file).fails(7, "1:0");

@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, CommandResult, executable, wait_until};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Sends an HTTP request to `address` and returns the whole response.
 fn http_request(address: &str, request: &str) -> String {
@@ -74,7 +75,7 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
         counts.map(Option::unwrap_or_default).sum::<u64>()
     };
     wait_until("all replicas of the first file exist", || count_replicas() == 3);
-    let (entries_before, fsyncs_before) = (entries(), fsyncs());
+    let (began, entries_before, fsyncs_before) = (Instant::now(), entries(), fsyncs());
     for number in 0..FILES {
         cluster.put(&format!("small/{number}"), &[7; 4096]);
         // A replica that falls behind would flush two files together.
@@ -83,9 +84,11 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     let entries = entries() - entries_before;
     wait_until("all replicas exist", || count_replicas() == u64::from(3 * (FILES + 1)));
     let fsyncs = fsyncs() - fsyncs_before;
-    // The limits allow for a few more: sometimes the leader also logs the time, events or late copies, and a storage node saves its index.
+    // The limits allow for a few more: sometimes the leader also logs the time, events or late copies, and each storage node
+    // saves its index every ten seconds.
+    let checkpoints = 3.0 * (2.0 + (began.elapsed().as_secs_f64() / 10.0).floor());
     assert!(entries < f64::from(2 * FILES), "{entries} entries for {FILES} files");
-    assert!(fsyncs <= f64::from(3 * FILES + 6), "{fsyncs} fsyncs for {FILES} files");
+    assert!(fsyncs <= f64::from(3 * FILES) + checkpoints, "{fsyncs} fsyncs for {FILES} files");
     assert!(entries >= f64::from(FILES) && fsyncs >= f64::from(3 * FILES), "{entries} and {fsyncs}");
 }
 

@@ -231,9 +231,9 @@ pub struct CommandResult {
 }
 
 impl CommandResult {
-    /// Runs a command and waits until it ends.
+    /// Runs a command and waits until it ends. The largest uploads take minutes on an overloaded machine.
     pub fn run(mut command: Command) -> CommandResult {
-        CommandResult::from(finish(command.spawn().expect("the program starts"), TIMEOUT * 2))
+        CommandResult::from(finish(command.spawn().expect("the program starts"), TIMEOUT * 5))
     }
 
     /// Waits until a process ends.

@@ -62,28 +62,18 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     let metadata = cluster.address("metadata-1");
     let storage = ["storage-1", "storage-2", "storage-3"].map(|name| cluster.address(name));
     let entries = || value(&metrics(&metadata), "dfs_raft_last_index");
-    let fsyncs = || -> f64 {
-        let sample = "dfs_disk_operation_duration_seconds_count{operation=\"fsync\"}";
-        storage.iter().map(|storage| value(&metrics(storage), sample)).sum()
+    let total = |sample: &str| -> f64 { storage.iter().map(|storage| value(&metrics(storage), sample)).sum() };
+    let fsyncs = || total("dfs_disk_operation_duration_seconds_count{operation=\"fsync\"}");
+    let put = |number: u32| {
+        cluster.put(&format!("small/{number}"), &[7; 4096]);
+        // The upload does not wait for the last replica, and one that falls behind would flush two files together.
+        wait_until("all replicas exist", || total("dfs_store_chunks") >= f64::from(3 * (number + 1)));
     };
     // The first upload also creates new files on the storage nodes, which need additional fsyncs.
-    cluster.put("small/first", &[0; 4096]);
-    // The upload does not wait for the last replica, so the test waits for it.
-    let count_replicas = || {
-        let nodes = cluster.json(&["nodes"]);
-        let counts = nodes["storage"].as_array().expect("storage nodes").iter().map(|node| node["chunks"].as_u64());
-        counts.map(Option::unwrap_or_default).sum::<u64>()
-    };
-    wait_until("all replicas of the first file exist", || count_replicas() == 3);
+    put(0);
     let (began, entries_before, fsyncs_before) = (Instant::now(), entries(), fsyncs());
-    for number in 0..FILES {
-        cluster.put(&format!("small/{number}"), &[7; 4096]);
-        // A replica that falls behind would flush two files together.
-        wait_until("each replica has flushed the file", || fsyncs() >= fsyncs_before + f64::from(3 * (number + 1)));
-    }
-    let entries = entries() - entries_before;
-    wait_until("all replicas exist", || count_replicas() == u64::from(3 * (FILES + 1)));
-    let fsyncs = fsyncs() - fsyncs_before;
+    (1..=FILES).for_each(put);
+    let (entries, fsyncs) = (entries() - entries_before, fsyncs() - fsyncs_before);
     // The limits allow for a few more: sometimes the leader also logs the time, events or late copies, and each storage node
     // saves its index every ten seconds.
     let checkpoints = 3.0 * (2.0 + (began.elapsed().as_secs_f64() / 10.0).floor());

@@ -67,7 +67,7 @@ fn a_small_file_needs_one_log_entry_and_one_fsync() {
     let put = |number: u32| {
         cluster.put(&format!("small/{number}"), &[7; 4096]);
         // The upload does not wait for the last replica, and one that falls behind would flush two files together.
-        wait_until("all replicas exist", || total("dfs_store_chunks") >= f64::from(3 * (number + 1)));
+        wait_until("all replicas exist", || total("dfs_store_chunks") == f64::from(3 * (number + 1)));
     };
     // The first upload also creates new files on the storage nodes, which need additional fsyncs.
     put(0);

@@ -208,15 +208,18 @@ fn status_works_while_nodes_are_down() {
     for node in ["storage-3", &leader] {
         cluster.launcher(&["kill", node]).succeeds();
     }
-    wait_until("the new leader does not know yet", || {
+    let checked_status = || {
         let screen = cluster.run(&["status"]);
         assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
+        screen
+    };
+    wait_until("the new leader does not know yet", || {
+        let screen = checked_status();
         screen.code == 0 && repair(&cluster).is_null() && screen.stdout.contains("repair     unknown")
     });
     shorten_windows(&cluster);
     wait_until("the missing copies are reported", || {
-        let screen = cluster.run(&["status"]);
-        assert!(!screen.stdout.contains("nothing to do"), "{}", screen.stdout);
+        checked_status();
         repair(&cluster)["under_replicated_chunks"] == 3
     });
     let status = cluster.json(&["status"]);

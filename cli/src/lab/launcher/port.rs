@@ -45,9 +45,13 @@ impl PortReservations {
                 TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
                 Ok(socket)
             });
-            if !free.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
-                self.0.lock().push(free?);
-                return Ok(port);
+            match free {
+                Ok(socket) => {
+                    self.0.lock().push(socket);
+                    return Ok(port);
+                }
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+                Err(error) => return Err(error),
             }
         }
         Err(ErrorKind::AddrInUse.into())

@@ -35,7 +35,7 @@ enum Registration {
 
 /// What [`retire`] has done.
 pub struct Retirement {
-    /// The nodes whose drain it has seen to the end. One that was removed otherwise may have the only copies of chunks.
+    /// The nodes whose drain has finished. A node that another command removed may have the only copies of chunks.
     pub drained: Vec<NodeName>,
     /// The locks of unregistered nodes. Keep them until their keys are deleted.
     pub locks: Vec<File>,

@@ -1,5 +1,8 @@
 //! Encodes messages and stored values with postcard. The order of the fields and variants of a type is its format.
+//!
+//! Only the functions that take a level include [added fields](crate::format::Added).
 
+use crate::format::{FormatLevel, at_level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -12,6 +15,23 @@ const HAS_FORM: &str = "messages and stored values have a postcard form";
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
     let (value, rest) = postcard::take_from_bytes(bytes)?;
     if rest.is_empty() { Ok(value) } else { Err(postcard::Error::DeserializeBadEncoding) }
+}
+
+/// Like [`decode`], for bytes that have the fields of `level`.
+///
+/// # Errors
+/// Like [`decode`].
+pub fn decode_at<T: DeserializeOwned>(level: FormatLevel, bytes: &[u8]) -> Result<T, postcard::Error> {
+    at_level(level, || decode(bytes)).0
+}
+
+/// Encodes a value with its fields up to `level`. Returns the bytes, and the lowest level at which they can be decoded.
+///
+/// # Panics
+/// Like [`encode`].
+#[must_use]
+pub fn encode_at<T: Serialize>(level: FormatLevel, value: &T) -> (Vec<u8>, FormatLevel) {
+    at_level(level, || encode(value))
 }
 
 /// Encodes a value as bytes.

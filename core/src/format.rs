@@ -3,6 +3,12 @@
 //! A cluster has one level, and writes and sends only what that level has. A build supports a range of levels. An operator
 //! raises the level when all nodes support it, and it never falls. HDFS finalizes its upgrades in the same way.
 
+mod added;
+mod behaviour;
+
+pub use added::{Added, at_level};
+pub use behaviour::Behaviour;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -13,8 +19,10 @@ pub struct FormatLevel(pub u16);
 impl FormatLevel {
     /// The level of the first release.
     pub const FIRST: FormatLevel = FormatLevel(1);
+    /// The level of release 0.2.0. Its formats can change until that release.
+    pub const SECOND: FormatLevel = FormatLevel(2);
     /// The highest level that programs of this source tree support.
-    pub const NEWEST: FormatLevel = FormatLevel::FIRST;
+    pub const NEWEST: FormatLevel = FormatLevel::SECOND;
     /// The level of an imagined next release, with which tests prove that formats can grow. No released program supports it.
     /// It has a command, a field and a setting: see [`SetNote`](crate::model::SetNote).
     pub const TRIAL: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + 1);

@@ -25,6 +25,8 @@ type Lines = BTreeMap<String, String>;
 /// The encodings of one part of this build. All methods panic if they find a fault.
 #[derive(Default)]
 pub struct Catalog {
+    /// The format level whose encodings are added, for a test that makes one catalog for each level.
+    pub level: u16,
     rules: Rules,
     lines: Lines,
     /// The enums whose variants are listed.
@@ -117,9 +119,23 @@ impl Catalog {
         variants.map(|&(number, variant)| Sample { variant, ..Sampler::run(&self.rules, &[number]).0 }).collect()
     }
 
+    /// Returns the names of the lines that `other` lacks, or has with another text.
+    #[must_use]
+    pub fn changed_from(&self, other: &Catalog) -> Vec<String> {
+        let changed = self.lines.iter().filter(|(name, text)| other.lines.get(*name) != Some(text));
+        changed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Adds the lines that differ in `later`, the same catalog at a later format level. Their names end with `suffix`.
+    pub fn add_changes(&mut self, later: &Catalog, suffix: &str) {
+        for name in later.changed_from(self) {
+            self.text(format!("{name} {suffix}"), &later.lines[&name]);
+        }
+    }
+
     /// Checks that the catalog has each type that derives `Deserialize` in a source file or directory.
     pub fn require_types(&self, path: &Path, except: &[&str]) {
-        let names = self.lines.keys().filter_map(|name| name.strip_prefix("type ")?.split(['<', ':']).next());
+        let names = self.lines.keys().filter_map(|name| name.strip_prefix("type ")?.split(['<', ':', ' ']).next());
         let known: BTreeSet<&str> = names.chain(except.iter().copied()).collect();
         let mut missing = declared_types(path);
         missing.retain(|name| !known.contains(name.as_str()));

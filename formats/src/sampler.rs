@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Names = &'static [&'static str];
 
+/// The type that stands for a field below the format level that has added it.
+const ABSENT_FIELD: &str = "AbsentField";
+
 /// Exceptions from the usual samples.
 #[derive(Default)]
 pub struct Rules {
@@ -87,10 +90,10 @@ impl<'r> Sampler<'r> {
     }
 
     fn join_fields(&mut self, fields: Names) {
-        for (shape, field) in self.shapes.iter_mut().rev().zip(fields.iter().rev()) {
-            *shape = format!("{field}: {shape}");
-        }
-        self.wrap("{", fields.len(), "}");
+        let shapes = self.shapes.split_off(self.shapes.len() - fields.len());
+        let present = fields.iter().zip(shapes).filter(|(_, shape)| shape != ABSENT_FIELD);
+        let parts: Vec<String> = present.map(|(field, shape)| format!("{field}: {shape}")).collect();
+        self.shapes.push(format!("{{{}}}", parts.join(", ")));
     }
 
     /// Gives the last shape a name.
@@ -203,6 +206,10 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
     }
 
     fn deserialize_unit_struct<V: Visitor<'r>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+        if name == ABSENT_FIELD {
+            self.shapes.push(name.to_owned());
+            return visitor.visit_unit();
+        }
         let value = self.deserialize_unit(visitor)?;
         self.define(name, type_name::<V::Value>());
         Ok(value)

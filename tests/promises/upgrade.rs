@@ -94,10 +94,10 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(!backup.exists());
 
     restart(new, "metadata-1");
-    assert!(cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 2"));
+    assert!(cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 3"));
     finalize().succeeds();
     assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
-    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 2);
+    assert_eq!(cluster.json(&["upgrade", "status"])["level"], 3);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
     assert!(cluster.run(&["meta", "backup", backup.to_str().unwrap()]).succeeds().stderr.contains("was not checked"));
 
@@ -106,6 +106,6 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
         command.args(["node", node.trim_end_matches("-1"), "--config"]).arg(cluster.settings_file(node));
-        CommandResult::run(command).fails(1, "it has format level 2, and this build supports level 1");
+        CommandResult::run(command).fails(1, "it has format level 3, and this build supports levels 1 to 2");
     }
 }

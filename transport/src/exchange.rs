@@ -24,6 +24,7 @@ pub use crate::peers::unreachable::{CertificateFault, UnreachableReason};
 use crate::connection::PeerConnection;
 use crate::frame::FrameKind;
 use bytes::Bytes;
+use dfs_core::format::FormatLevel;
 use dfs_core::refusal::Refusal;
 use receive::decode_refusal;
 use serde::Serialize;
@@ -94,6 +95,17 @@ impl Exchange {
             send: SendHalf::new(send, timer(), message_max, traffic.clone()),
             receive: ReceiveHalf::new(receive, timer(), message_max, traffic),
         }
+    }
+
+    /// Sends the fields of all messages up to the format level that the peer supports.
+    pub(crate) fn for_level(mut self, level: FormatLevel) -> Exchange {
+        self.send.level = level;
+        self
+    }
+
+    /// Leaves out all fields above `level`, because the peer passes the messages on to a program that supports no more.
+    pub fn limit_level(&mut self, level: FormatLevel) {
+        self.send.level = self.send.level.min(level);
     }
 
     /// Encodes a message and sends it to the peer.
@@ -193,8 +205,8 @@ impl Exchange {
                 Ok(Some((kind @ (FrameKind::KeepAlive | FrameKind::Progress), _))) => {
                     self.send.send_frame(kind, &[]).await?
                 }
-                Ok(Some((FrameKind::Message, message))) => {
-                    self.send.send_frame(FrameKind::Message, &message).await?;
+                Ok(Some((kind @ (FrameKind::Message | FrameKind::GrownMessage(_)), message))) => {
+                    self.send.send_frame(kind, &message).await?;
                     return self.finish().await;
                 }
                 Ok(Some((FrameKind::Refusal, refusal))) => return self.refuse(decode_refusal(&refusal)).await,

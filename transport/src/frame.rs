@@ -8,8 +8,12 @@
 //! request: magic u8 | service u8 | method u8 | version u8 | deadline ms u32 | length u32 | flags u16 = 0 | zero u16
 //! frame:   kind u8 | length u32
 //! ```
+//!
+//! The kind of a message that has [added fields](dfs_core::format::Added) is 128 plus their format level. Only a peer that supports
+//! this level receives one.
 
 use bytes::Bytes;
+use dfs_core::format::{FormatLevel, at_level};
 use dfs_core::limit::{MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Service;
@@ -23,6 +27,8 @@ const USUAL_BYTES_MAX: usize = 512;
 
 /// The first byte of every request. Another header format would use another value.
 const MAGIC: u8 = 0xD1;
+/// Added to the level of a [`FrameKind::GrownMessage`].
+const GROWN: u8 = 128;
 
 /// Returns the maximum size of a message of this service, in bytes.
 pub(crate) fn message_bytes_max(service: Service) -> usize {
@@ -67,13 +73,15 @@ impl RequestHeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
     /// The message that the protocol expects next.
-    Message = 1,
+    Message,
+    /// The same, with the fields of this format level.
+    GrownMessage(u8),
     /// A refusal instead of the expected message.
-    Refusal = 2,
+    Refusal,
     /// A keep-alive without content: the sender is still working on the request.
-    KeepAlive = 3,
+    KeepAlive,
     /// A keep-alive that also says that the sender's transfers have made progress since the last one.
-    Progress = 4,
+    Progress,
 }
 
 /// The header in front of every message after the request.
@@ -87,7 +95,14 @@ pub(crate) struct FrameHeader {
 impl FrameHeader {
     pub(crate) fn encode(self) -> [u8; FRAME_HEADER_BYTES] {
         let [l0, l1, l2, l3] = self.length.to_le_bytes();
-        [self.kind as u8, l0, l1, l2, l3]
+        let kind = match self.kind {
+            FrameKind::Message => 1,
+            FrameKind::Refusal => 2,
+            FrameKind::KeepAlive => 3,
+            FrameKind::Progress => 4,
+            FrameKind::GrownMessage(level) => GROWN + level,
+        };
+        [kind, l0, l1, l2, l3]
     }
 
     pub(crate) fn decode(bytes: [u8; FRAME_HEADER_BYTES]) -> Result<FrameHeader, Refusal> {
@@ -97,6 +112,9 @@ impl FrameHeader {
             2 => FrameKind::Refusal,
             3 => FrameKind::KeepAlive,
             4 => FrameKind::Progress,
+            GROWN.. if (2..=FormatLevel::TRIAL.0).contains(&(kind - GROWN).into()) => {
+                FrameKind::GrownMessage(kind - GROWN)
+            }
             _ => return Err(Refusal::Malformed),
         };
         Ok(FrameHeader { kind, length: u32::from_le_bytes([l0, l1, l2, l3]) })
@@ -108,7 +126,7 @@ impl FrameHeader {
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
 pub(crate) fn encode_request<T: Serialize>(header: RequestHeader, message: &T, max: usize) -> Result<Bytes, Refusal> {
-    encode(message, max, |length| RequestHeader { length, ..header }.encode())
+    set_header(serialize::<REQUEST_HEADER_BYTES, T>(message), max, |length| RequestHeader { length, ..header }.encode())
 }
 
 /// Encodes a message with its frame header.
@@ -116,19 +134,35 @@ pub(crate) fn encode_request<T: Serialize>(header: RequestHeader, message: &T, m
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
 pub(crate) fn encode_frame<T: Serialize>(kind: FrameKind, message: &T, max: usize) -> Result<Bytes, Refusal> {
-    encode(message, max, |length| FrameHeader { kind, length }.encode())
+    set_header(serialize::<FRAME_HEADER_BYTES, T>(message), max, |length| FrameHeader { kind, length }.encode())
 }
 
-/// Puts a header and an encoded message into one buffer, so that both leave in one packet. `header` creates the header
-/// from the length of the message.
-fn encode<const N: usize, T: Serialize>(
-    message: &T,
+/// Encodes a message with its frame header, and with its fields up to `level`.
+///
+/// # Errors
+/// [`Refusal::TooLarge`] if the message has more than `max` bytes.
+pub(crate) fn encode_message<T: Serialize>(level: FormatLevel, message: &T, max: usize) -> Result<Bytes, Refusal> {
+    let (bytes, used) = at_level(level, || serialize::<FRAME_HEADER_BYTES, T>(message));
+    let kind = match used {
+        FormatLevel::FIRST => FrameKind::Message,
+        FormatLevel(level) => FrameKind::GrownMessage(level as u8),
+    };
+    set_header(bytes, max, |length| FrameHeader { kind, length }.encode())
+}
+
+/// Encodes a message after `N` bytes for its header, so that both leave in one packet.
+fn serialize<const N: usize, T: Serialize>(message: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
+    bytes.resize(N, 0);
+    postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding")
+}
+
+/// Fills in the first `N` bytes. `header` creates them from the length of the message.
+fn set_header<const N: usize>(
+    mut bytes: Vec<u8>,
     max: usize,
     header: impl FnOnce(u32) -> [u8; N],
 ) -> Result<Bytes, Refusal> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
-    bytes.resize(N, 0);
-    let mut bytes = postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding");
     let length = u32::try_from(bytes.len() - N).ok().filter(|length| *length as usize <= max);
     bytes[..N].copy_from_slice(&header(length.ok_or(Refusal::TooLarge)?));
     Ok(bytes.into())

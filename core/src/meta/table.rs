@@ -18,7 +18,7 @@ pub use range::{KeyRange, RowScan};
 pub use view::{Changes, Pairs, StateOverlay, StateReader};
 
 use crate::encoding;
-use crate::format::FormatLevel;
+use crate::format::{FormatLevel, at_level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -26,37 +26,30 @@ use std::ops::RangeBounds;
 
 /// A value that can be stored in a table. The order of its fields and variants is the storage format.
 pub trait Record: Serialize + DeserializeOwned {
-    /// The newest version of the format. A changed format gets the next number, and belongs to a new [`FormatLevel`].
+    /// The first version of the format.
     const VERSION: u8;
-
-    /// Decodes the bytes of an earlier version. Released versions are read for ever, and replaced at the next write.
-    fn from_older(_version: u8, _bytes: &[u8]) -> Option<Self> {
-        None
-    }
-
-    /// Encodes the record with an earlier version, if a cluster at `level` does not have the newest one.
-    fn to_older(&self, _level: FormatLevel) -> Option<Vec<u8>> {
-        None
-    }
+    /// The later versions in their order, each with the level whose [added fields](crate::format::Added) it has. All versions are
+    /// read for ever, and a record gets a newer one when it is written again.
+    const LATER: &[(u8, FormatLevel)] = &[];
 
     /// Returns true if the parts of the record do not contradict each other.
     fn is_sound(&self) -> bool {
         true
     }
 
-    /// Encodes the record with its newest version.
-    fn to_bytes(&self) -> Vec<u8> {
-        encoding::encode_after(&[Self::VERSION], self)
+    /// Encodes the record with the newest version that a cluster at `level` has.
+    fn to_bytes(&self, level: FormatLevel) -> Vec<u8> {
+        let later = Self::LATER.iter().rfind(|(_, since)| *since <= level);
+        let (version, level) = later.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
+        at_level(level, || encoding::encode_after(&[version], self)).0
     }
 
-    /// Decodes a record. Returns `None` if it is damaged, or has a later version.
+    /// Decodes a record. Returns `None` if it is damaged, or has an unknown version.
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let record = match bytes.split_first()? {
-            (version, bytes) if *version == Self::VERSION => encoding::decode(bytes).ok(),
-            (version, bytes) if *version < Self::VERSION => Self::from_older(*version, bytes),
-            _ => None,
-        };
-        record.filter(Self::is_sound)
+        let (version, bytes) = bytes.split_first()?;
+        let mut versions = [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());
+        let (_, level) = versions.find(|(known, _)| known == version)?;
+        encoding::decode_at(level, bytes).ok().filter(Self::is_sound)
     }
 }
 
@@ -69,6 +62,7 @@ impl Record for () {
 pub struct Table<K, V> {
     number: u8,
     name: &'static str,
+    level: FormatLevel,
     rows: PhantomData<fn(K) -> V>,
 }
 
@@ -83,7 +77,12 @@ impl<K, V> Copy for Table<K, V> {}
 impl<K: Key, V: Record> Table<K, V> {
     /// Declares a table. Its number is the first byte of its keys, and its name is for error messages.
     pub const fn new(number: u8, name: &'static str) -> Self {
-        Table { number, name, rows: PhantomData }
+        Table { number, name, level: FormatLevel::FIRST, rows: PhantomData }
+    }
+
+    /// Declares that only clusters at `level` or above have the table.
+    pub const fn since(self, level: FormatLevel) -> Self {
+        Table { level, ..self }
     }
 
     pub const fn number(self) -> u8 {
@@ -108,13 +107,20 @@ impl<K: Key, V: Record> Table<K, V> {
         Ok(self.decode_value(&key, &value)?)
     }
 
+    /// Writes a row in the format of the cluster's level.
+    ///
+    /// # Panics
+    /// If that level does not have the table. Members of an earlier release would not write the row.
     pub fn put(self, state: &mut StateOverlay<'_>, key: K, record: &V) {
-        let bytes = record.to_older(state.level).unwrap_or_else(|| record.to_bytes());
-        state.put(self.encode(&key), bytes);
+        assert!(self.level <= state.level, "format level {} has no table {}", state.level, self.name);
+        state.put(self.encode(&key), record.to_bytes(state.level));
     }
 
+    /// Deletes a row. Does nothing if the cluster's level does not have the table.
     pub fn delete(self, state: &mut StateOverlay<'_>, key: K) {
-        state.delete(self.encode(&key));
+        if self.level <= state.level {
+            state.delete(self.encode(&key));
+        }
     }
 
     /// Selects the rows whose keys are in a range.

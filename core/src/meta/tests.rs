@@ -72,6 +72,7 @@ use super::tree::listing::list;
 use super::tree::replication::show_replication;
 use super::*;
 use crate::checksum::Digest;
+use crate::format::FormatLevel;
 use crate::id::{
     BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation, InodeId, NodeId,
     OperationId, RequestId, Revision, StoreId, UploadNonce,
@@ -190,11 +191,14 @@ fn delete_grace_ms() -> u64 {
 impl Machine {
     /// Creates a cluster with storage nodes 1 to `nodes`.
     pub fn with_nodes(nodes: u64) -> Machine {
+        Machine::at_level(FormatLevel::NEWEST, nodes)
+    }
+
+    /// Like [`Machine::with_nodes`], at a format level.
+    pub fn at_level(level: FormatLevel, nodes: u64) -> Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
-        machine
-            .apply(Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret: SECRET })
-            .unwrap();
+        machine.apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();
         }
@@ -209,6 +213,7 @@ impl Machine {
     /// Changes the state without a log entry.
     pub fn tamper(&mut self, change: impl FnOnce(&mut StateOverlay<'_>)) {
         let mut state = StateOverlay::new(&self.state);
+        state.level = format_level(&self.state).unwrap();
         change(&mut state);
         self.state.write(state.into_changes());
     }

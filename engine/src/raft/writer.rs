@@ -56,7 +56,7 @@ impl LogWriter {
             let time = self.local.clock.read(state.term, state.cluster_time);
             let entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
             // Members with an older build could not decode it.
-            entry.command.check_level(state.level)?;
+            entry.check_level(state.level)?;
             entry
         };
         entry.limit_time(self.wall_clock.now());

@@ -31,11 +31,8 @@ impl Stage<'_> {
             member.build.levels = LevelRange::default();
             let reason = member.run_until_it_ends().await?;
             member.build.levels = LevelRange::WITH_TRIAL;
-            let texts = [
-                format!("level {}", FormatLevel::NEWEST),
-                format!(" {}", FormatLevel::TRIAL),
-                "newer release".to_owned(),
-            ];
+            let texts =
+                [LevelRange::default().to_string(), format!(" {}", FormatLevel::TRIAL), "newer release".to_owned()];
             if !texts.iter().all(|text| reason.contains(text)) {
                 return Err(format!("{node} has ended for another reason: {reason}").into());
             }

@@ -40,7 +40,7 @@ pub struct InboundRequest {
     pub incarnation: Option<Incarnation>,
     /// What the connection is used for: small messages or bulk data.
     pub class: ConnectionClass,
-    /// The program of the sender. The reply must contain nothing of a higher format level than it supports.
+    /// The program of the sender. The reply must contain no variant of a higher format level than it supports.
     pub build: Build,
     /// The service that the request is for.
     pub service: Service,

@@ -145,7 +145,7 @@ async fn serve_connection(
             Ok(streams) => {
                 let exchange =
                     Exchange::new(&opened, streams, (Instant::now() + HEADER_WAIT).into(), MESSAGE_BYTES_MAX);
-                scope.spawn(serve_stream(session.clone(), exchange));
+                scope.spawn(serve_stream(session.clone(), exchange.for_level(session.hello.build.levels.newest)));
             }
             Err(error) => break error,
         }

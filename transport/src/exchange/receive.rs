@@ -9,6 +9,8 @@ use super::timer::{WaitLimits, WaitTimer};
 use crate::connection::PeerConnection;
 use crate::frame::{FRAME_HEADER_BYTES, FrameHeader, FrameKind};
 use bytes::{Buf, Bytes, BytesMut};
+use dfs_core::encoding::decode_at;
+use dfs_core::format::FormatLevel;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire;
 use futures_util::FutureExt;
@@ -88,6 +90,9 @@ impl ReceiveHalf {
                 None => return Ok(None),
                 Some((FrameKind::Message, bytes)) => {
                     return wire::decode(&bytes).map(Some).map_err(|_| CallError::Broken);
+                }
+                Some((FrameKind::GrownMessage(level), bytes)) => {
+                    return decode_at(FormatLevel(level.into()), &bytes).map(Some).map_err(|_| CallError::Broken);
                 }
                 Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
                 Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => {}

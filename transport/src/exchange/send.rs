@@ -6,6 +6,7 @@ use super::{CallError, REFUSAL_WAIT};
 use crate::frame::{self, FrameHeader, FrameKind};
 use crate::world::Expired;
 use bytes::{Buf, Bytes};
+use dfs_core::format::FormatLevel;
 use dfs_core::limit::STILL_WORKING_INTERVAL_MS;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire;
@@ -30,6 +31,8 @@ pub struct SendHalf {
     /// The progress of the connection that the peer has learned of.
     reported: u64,
     pub(super) message_max: usize,
+    /// Messages have their fields up to this level.
+    pub(super) level: FormatLevel,
     /// True during a write, and after a cancelled or failed write. The stream may then end within a message, so nothing
     /// more can be sent.
     torn: bool,
@@ -54,6 +57,7 @@ impl SendHalf {
             reported: timer.connection.progress(),
             timer,
             message_max,
+            level: FormatLevel::FIRST,
             torn: false,
             unsent: Bytes::new(),
             stopped: false,
@@ -69,7 +73,7 @@ impl SendHalf {
     /// [`CallError::Refused`] if the message is too large. [`CallError::Broken`] if the stream failed or the peer
     /// refused the request. The receiving half then returns the peer's refusal.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
-        self.send_encoded(frame::encode_frame(FrameKind::Message, message, self.message_max)?).await
+        self.send_encoded(frame::encode_message(self.level, message, self.message_max)?).await
     }
 
     /// Sends a request or a message with its header.

@@ -1,6 +1,8 @@
 use super::*;
-use crate::fixture::{Echo, Fixture, storage, within};
+use crate::endpoint::Endpoint;
+use crate::fixture::{Echo, Fixture, loopback, storage, within};
 use crate::peers::{ConnectionClass, Peers};
+use dfs_core::format::Added;
 use dfs_core::id::Role;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
@@ -45,6 +47,26 @@ async fn receive_all(exchange: &mut Exchange, length: u64) -> Result<Vec<u8>, Ca
         bytes.extend_from_slice(&part);
     }
     Ok(bytes)
+}
+
+#[tokio::test]
+async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
+    let fixture = Fixture::new();
+    let (_, to) = pair(&fixture, |Echo(limit), mut exchange| async move {
+        exchange.limit_level(FormatLevel(limit[0].into()));
+        exchange.reply(&[(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]).await.unwrap();
+    });
+    let ask = async |newest, limit| {
+        let mut settings = loopback();
+        settings.build.levels.newest = FormatLevel(newest);
+        let client = Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings).unwrap();
+        (client.peers().open(&to, ConnectionClass::Control, &Echo(vec![limit]), within(10)).await.unwrap(), client)
+    };
+    assert_eq!(ask(1, 3).await.0.receive_message().await, Ok([(1_u8,); 2]));
+    assert_eq!(ask(3, 1).await.0.receive_message().await, Ok([(1_u8,); 2]));
+    assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2)); 2]));
+    assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(0)); 2]));
+    assert_eq!(ask(3, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]));
 }
 
 #[tokio::test]

@@ -89,7 +89,7 @@ pub(super) fn check_usable(view: &dyn StateReader, user: &str) -> Result<(), Met
 /// Executes the command of the trial level.
 pub fn set_note(tx: &mut Transaction<'_>, request: &SetNote) -> Result<u64, MetadataError> {
     let record = existing(&tx.state, &request.user)?;
-    let (before, note) = (record.note, request.note.min(tx.cluster()?.settings.trial_note_max));
+    let (before, note) = (*record.note, request.note.min(tx.cluster()?.settings.trial_note_max).into());
     tx.put(USERS, request.user.clone(), &UserRecord { note, ..record });
     Ok(before)
 }

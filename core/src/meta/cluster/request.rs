@@ -39,15 +39,15 @@ pub fn once<T: Serialize + DeserializeOwned>(
     key: RequestKey,
     execute: impl FnOnce(&mut Transaction<'_>) -> Result<T, MetadataError>,
 ) -> Result<T, MetadataError> {
-    if let Some(RequestRecord { user, result, .. }) = kept(tx, key)? {
+    if let Some(RequestRecord { user, result, level, .. }) = kept(tx, key)? {
         if user != tx.request.user {
             return Err(Refusal::Malformed.into());
         }
-        return Ok(encoding::decode(&result).map_err(|_| REQUESTS.damaged(key.id))?);
+        return Ok(encoding::decode_at(*level, &result).map_err(|_| REQUESTS.damaged(key.id))?);
     }
     let outcome = execute(tx)?;
-    let record =
-        RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result: encoding::encode(&outcome) };
+    let (result, level) = encoding::encode_at(tx.state.level, &outcome);
+    let record = RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result, level: level.into() };
     keep(tx, key.id, &record)?;
     Ok(outcome)
 }

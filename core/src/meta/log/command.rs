@@ -55,7 +55,6 @@ use crate::model::{
     RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit, SetClaim, SetIssuer,
     SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
 };
-use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
 use crate::wire::membership::DroppedCopies;
@@ -81,8 +80,8 @@ pub trait LogCommand: Into<Proposal> {
 }
 
 macro_rules! commands {
-    ($([$level:ident] $($times:ident $command:ident => $outcome:ty, $execute:path;)+)+) => {
-        commands!(@rows $($($level $times $command => $outcome, $execute;)+)+);
+    ($([$level:ident] $($times:ident $command:ident => $outcome:ty, $execute:path;)*)+) => {
+        commands!(@rows $($($level $times $command => $outcome, $execute;)*)+);
     };
     (@rows $($level:ident $times:ident $command:ident => $outcome:ty, $execute:path;)+) => {
         /// A command in the Raft log.
@@ -202,6 +201,7 @@ commands! {
     repeatable Enrol           => Enrolment,       host::enrol;
     once       RemoveHost      => (),              host::remove;
     repeatable RevokeIssuers   => Vec<KeyId>,      issuer::revoke_earlier;
+    [SECOND]
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -221,15 +221,6 @@ impl Command {
             }
             _ => self.level_of_row(),
         }
-    }
-
-    /// Checks that a cluster at `level` has the command. The leader calls this before it proposes an entry.
-    ///
-    /// # Errors
-    /// [`Refusal::LevelTooLow`].
-    pub fn check_level(&self, level: FormatLevel) -> Result<(), Refusal> {
-        let needed = self.level();
-        if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
     }
 
     /// Removes what backups must not contain.

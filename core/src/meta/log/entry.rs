@@ -3,6 +3,7 @@
 use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
 use crate::encoding;
+use crate::format::FormatLevel;
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
@@ -60,6 +61,15 @@ impl Entry {
         if encoding::size(self) <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
     }
 
+    /// Checks that a cluster at `level` has the command and its kind of caller. The leader calls this before it proposes the entry.
+    ///
+    /// # Errors
+    /// [`Refusal::LevelTooLow`].
+    pub fn check_level(&self, level: FormatLevel) -> Result<(), Refusal> {
+        let needed = self.command.level().max(self.caller.level());
+        if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
+    }
+
     /// Returns a digest of what was requested. A retry of a request has the same digest, even if the leader chooses
     /// other storage nodes or random numbers for it.
     #[must_use]
@@ -83,7 +93,7 @@ impl Entry {
         if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !tx.is_initialised {
             return Err(Refusal::Unavailable.into());
         }
-        self.command.check_level(tx.state.level)?;
+        self.check_level(tx.state.level)?;
         tx.request.user = access::user_of(&tx.state, &self.caller)?;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();
@@ -136,7 +146,7 @@ impl RequestRecord {
     /// Returns the result of the request, or `None` if it is damaged.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {
-        encoding::decode(&self.result).ok()
+        encoding::decode_at(*self.level, &self.result).ok()
     }
 }
 

@@ -1,8 +1,7 @@
 //! The records of users and grants.
 
-use crate::encoding;
-use crate::format::FormatLevel;
-use crate::meta::table::{Key, Record};
+use crate::format::{Added, FormatLevel};
+use crate::meta::table::Key;
 use crate::model::{Principal, Rights};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,21 +14,7 @@ pub struct UserRecord {
     /// The number of buckets that the user may own.
     pub buckets_max: u32,
     /// The field of [`FormatLevel::TRIAL`], which only tests have.
-    pub note: u64,
-}
-
-/// Version 2 has no note.
-impl Record for UserRecord {
-    const VERSION: u8 = 3;
-
-    fn from_older(version: u8, bytes: &[u8]) -> Option<UserRecord> {
-        let (groups, buckets_max) = encoding::decode(bytes).ok().filter(|_| version == 2)?;
-        Some(UserRecord { groups, buckets_max, note: 0 })
-    }
-
-    fn to_older(&self, level: FormatLevel) -> Option<Vec<u8>> {
-        (level < FormatLevel::TRIAL).then(|| encoding::encode_after(&[2], &(&self.groups, self.buckets_max)))
-    }
+    pub note: Added<{ FormatLevel::TRIAL.0 }, u64>,
 }
 
 /// The grants on one directory, at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX). Each has a right. The

@@ -2,7 +2,7 @@
 
 use crate::build::Build;
 use crate::checksum::Digest;
-use crate::format::FormatLevel;
+use crate::format::{Added, FormatLevel};
 use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, Role, StoreId};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode, Signer};
@@ -65,6 +65,8 @@ pub struct RequestRecord {
     /// The encoded result of the request. See [`RequestRecord::outcome`].
     #[serde(with = "crate::encoding::bytes")]
     pub result: Vec<u8>,
+    /// The level whose fields the result has.
+    pub level: Added<2, FormatLevel>,
 }
 
 /// A recorded change of a chunk's copies, caused by a repair order or by the discovery of damage.
@@ -121,6 +123,14 @@ pub enum Caller {
 }
 
 impl Caller {
+    /// Returns the lowest format level whose builds can decode the caller.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Caller::Cluster | Caller::Client(_) | Caller::Admin(_) | Caller::Signed { .. } => FormatLevel::FIRST,
+        }
+    }
+
     /// Returns the caller with this role and name in its certificate. A node gets a name that no user can have.
     #[must_use]
     pub fn of(role: Role, name: &str) -> Caller {

@@ -1,8 +1,9 @@
 //! All tables of the metadata state, and the versions of their records.
 //!
 //! A row of the list has the number of a table, its name, its type, and the variant of [`StateRecord`] for its rows. The
-//! number of a released table never changes. The Raft engine uses the keys from [`ENGINE_TABLES`] on.
+//! number of a released table never changes, and a new one follows under the mark of its [`FormatLevel`]. The Raft engine uses the keys from [`ENGINE_TABLES`] on.
 
+use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
@@ -25,10 +26,14 @@ use std::cmp::Reverse;
 pub const ENGINE_TABLES: u8 = 0xF0;
 
 macro_rules! tables {
-    ($($(#[$doc:meta])+ $number:literal $name:ident: $kind:ident<$($part:ty),+> => $variant:ident;)+) => {
+    ($([$level:ident] $($(#[$doc:meta])+ $number:literal $name:ident: $kind:ident<$($part:ty),+> => $variant:ident;)*)+) => {
+        tables!(@rows $($($(#[$doc])+ $level $number $name: $kind<$($part),+> => $variant;)*)+);
+    };
+    (@rows $($(#[$doc:meta])+ $level:ident $number:literal $name:ident: $kind:ident<$($part:ty),+> => $variant:ident;)+) => {
         $(
             $(#[$doc])+
-            pub const $name: $kind<$($part),+> = tables!(@new $kind Table::new($number, stringify!($name)));
+            pub const $name: $kind<$($part),+> =
+                tables!(@new $kind Table::new($number, stringify!($name)).since(FormatLevel::$level));
             const _: () = assert!($name.number() < ENGINE_TABLES);
         )+
 
@@ -61,6 +66,7 @@ macro_rules! tables {
 }
 
 tables! {
+    [FIRST]
     /// The id and the settings of the cluster.
     0x01 CLUSTER: Table<(), ClusterRecord> => Cluster;
     /// Cluster time, the next ids, and totals.
@@ -200,17 +206,20 @@ tables! {
     0x82 HOSTS: Table<String, HostRecord> => Host;
     /// The last number that a host or node has got, by the name of its role.
     0x83 LAST_NUMBERS: Table<String, u64> => LastNumber;
+
+    [SECOND]
 }
 
 macro_rules! versions {
-    ($($record:ty: $version:literal;)+) => {$(
+    ($($record:ty: $version:literal $(, $later:literal at $level:ident)*;)+) => {$(
         impl Record for $record {
             const VERSION: u8 = $version;
+            const LATER: &[(u8, FormatLevel)] = &[$(($later, FormatLevel::$level)),*];
         }
     )+};
 }
 
-// Records that check their fields, or read older versions, have their version next to that code.
+// Records that check their fields have their version next to that code.
 versions! {
     AccessKeyRecord: 1;
     BlobShare: 1;
@@ -244,7 +253,7 @@ versions! {
     Quota: 1;
     ReceiptRecord: 1;
     RequestId: 1;
-    RequestRecord: 2;
+    RequestRecord: 2, 3 at SECOND;
     Revoked: 1;
     Rights: 1;
     SecretRecord: 3;
@@ -254,5 +263,6 @@ versions! {
     TrashRecord: 2;
     TreeUsage: 1;
     UploadRecord: 2;
+    UserRecord: 2, 3 at TRIAL;
     u64: 1;
 }

@@ -1,6 +1,7 @@
 //! The changes that one log entry makes while it is applied.
 
 use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId, SessionId};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
@@ -56,6 +57,11 @@ impl<'v> Transaction<'v> {
             usage: UsageChanges::default(),
             stored,
         })
+    }
+
+    /// Returns true if the cluster's format level has the behaviour.
+    pub fn has(&self, behaviour: Behaviour) -> bool {
+        self.state.level.has(behaviour)
     }
 
     /// Advances cluster time to `time`. Cluster time never goes back.

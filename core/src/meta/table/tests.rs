@@ -1,6 +1,7 @@
 //! Tests keys, versions, ranges and queues.
 
 use super::*;
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::meta::tests::Memory;
 use crate::name::NameBytes;
@@ -58,21 +59,30 @@ proptest! {
 }
 
 #[test]
-fn older_versions_are_converted_and_later_ones_are_refused() {
+fn a_record_is_written_in_the_version_of_the_level_and_unknown_versions_are_refused() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Grown(Number, bool);
+    struct Grown(Number, Added<2, bool>);
 
     impl Record for Grown {
-        const VERSION: u8 = 2;
-
-        fn from_older(_: u8, bytes: &[u8]) -> Option<Grown> {
-            Some(Grown(encoding::decode(bytes).ok()?, false))
-        }
+        const VERSION: u8 = 1;
+        const LATER: &[(u8, FormatLevel)] = &[(2, FormatLevel::SECOND)];
     }
 
-    assert_eq!(Grown::from_bytes(&Number(7).to_bytes()), Some(Grown(Number(7), false)));
-    assert_eq!(Grown::from_bytes(&Grown(Number(7), true).to_bytes()), Some(Grown(Number(7), true)));
-    assert_eq!(Number::from_bytes(&[2, 7]), None);
+    let grown = Grown(Number(7), true.into());
+    let [old, new] = [FormatLevel::FIRST, FormatLevel::TRIAL].map(|level| grown.to_bytes(level));
+    assert_eq!((Number::from_bytes(&old), Number::from_bytes(&new)), (Some(Number(7)), None));
+    assert_eq!(Grown::from_bytes(&old), Some(Grown(Number(7), false.into())));
+    assert_eq!(Grown::from_bytes(&new), Some(grown));
+}
+
+#[test]
+#[should_panic(expected = "format level 1 has no table numbers")]
+fn a_table_of_a_later_level_is_never_changed() {
+    let (memory, table) = (Memory::default(), NUMBERS.since(FormatLevel::SECOND));
+    let mut state = StateOverlay::new(&memory);
+    table.delete(&mut state, 1);
+    assert!(!table.is_changed_in(&state));
+    table.put(&mut state, 1, &Number(1));
 }
 
 #[test]

@@ -145,7 +145,7 @@ proptest! {
 #[test]
 fn a_record_with_a_byte_too_many_or_too_few_is_damaged() {
     let group = GroupRecord::new(Epoch(1), vec![PlacedNode { node: NodeId(1), generation: 0 }]);
-    let mut bytes = group.to_bytes();
+    let mut bytes = group.to_bytes(FormatLevel::NEWEST);
     assert_eq!(GroupRecord::from_bytes(&bytes), Some(group));
     bytes.push(0);
     assert_eq!(GroupRecord::from_bytes(&bytes), None);
@@ -156,7 +156,7 @@ fn a_record_with_a_byte_too_many_or_too_few_is_damaged() {
 
 #[test]
 fn a_record_of_another_version_is_damaged() {
-    let mut bytes = ClusterTime(1).to_bytes();
+    let mut bytes = ClusterTime(1).to_bytes(FormatLevel::NEWEST);
     bytes[0] += 1;
     assert!(ClusterTime::from_bytes(&bytes).is_none());
 }

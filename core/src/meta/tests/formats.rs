@@ -2,11 +2,11 @@
 
 use crate::checksum::{ChunkSums, Digest};
 use crate::encoding::encode;
-use crate::format::FormatLevel;
+use crate::format::{FormatLevel, at_level};
 use crate::id::{InodeId, NodeId};
 use crate::limit::{BLOCK_BYTES, CHUNKS_PER_GROUP, RANGE_BYTES};
 use crate::location::Location;
-use crate::meta::record::{NodeCopies, Resource, SecretRecord, UserRecord};
+use crate::meta::record::{NodeCopies, Resource, SecretRecord};
 use crate::meta::state::tables;
 use crate::meta::table::{Key, Queue, Record, Table};
 use crate::meta::{Command, Entry, Outcome};
@@ -20,25 +20,47 @@ use crate::wire::metadata::*;
 use crate::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use crate::wire::{PROTOCOL_VERSIONS, Request, Service};
 use dfs_formats::Catalog;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use std::any::type_name;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-#[test]
-fn encodings_are_those_of_the_releases() {
+/// Returns a catalog of what `add` encodes with the fields up to `level`.
+fn catalog_at(level: FormatLevel, add: impl FnOnce(&mut Catalog)) -> Catalog {
     let mut catalog = Catalog::default();
+    catalog.level = level.0;
     for trial in ["Command::SetNote", "Outcome::SetNote", "SettingKey::TrialNoteMax"] {
         catalog.leave_out(trial);
     }
     add_settings(&mut catalog);
-    add_commands(&mut catalog);
-    add_tables(&mut catalog);
-    add_messages(&mut catalog);
-    add_signed_bytes(&mut catalog);
-    add_derived_values(&mut catalog);
+    at_level(level, || add(&mut catalog));
+    catalog
+}
+
+#[test]
+fn encodings_are_those_of_the_releases() {
+    let add_all = |catalog: &mut Catalog| {
+        add_commands(catalog);
+        add_tables(catalog);
+        add_messages(catalog);
+        add_signed_bytes(catalog);
+        add_derived_values(catalog);
+    };
+    let mut catalog = catalog_at(FormatLevel::FIRST, add_all);
+    for level in FormatLevel::SECOND.0..=FormatLevel::NEWEST.0 {
+        catalog.add_changes(&catalog_at(FormatLevel(level), add_all), &format!("at level {level}"));
+    }
     catalog.check("core");
     catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire"), &[]);
+}
+
+/// Checks that `T` has no added field above `level`, which would be lost when it is encoded.
+fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, advice: &str) {
+    let [encoded, whole] =
+        [level, FormatLevel::TRIAL].map(|level| catalog_at(level, |catalog| drop(catalog.sample::<T>())));
+    let lost = whole.changed_from(&encoded);
+    assert!(lost.is_empty(), "{} would lose the added fields of {lost:?}; {advice}", type_name::<T>());
 }
 
 fn add_settings(catalog: &mut Catalog) {
@@ -60,6 +82,7 @@ fn add_commands(catalog: &mut Catalog) {
         catalog.leave_out(format!("Outcome::{}", row.split(' ').next().unwrap()));
     }
     catalog.message::<Entry>("entry");
+    require_no_field_above::<Entry>(FormatLevel::FIRST, "add a command instead");
     catalog.messages::<Outcome>("result");
     for sample in catalog.variants::<Command>() {
         catalog.encoded(format!("command of level {}", sample.value.level()), &sample, &encode(&sample.value));
@@ -104,28 +127,11 @@ fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(catalog: &mut Cata
 
 fn add_record<K: Key, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
     let (name, sample) = (table_name(table.number()).unwrap(), catalog.sample::<V>());
-    let bytes = sample.value.to_bytes();
+    let bytes = sample.value.to_bytes(FormatLevel(catalog.level));
     assert_eq!(V::from_bytes(&bytes).is_some(), sample.value.is_sound(), "{name}");
-    catalog.encoded(format!("table {name} version {}", V::VERSION), &sample, &bytes);
-}
-
-/// Adds an older version of the record `V`, with the fields of `Old`. Checks that this build reads it, and writes it at `level`.
-fn add_older_record<V: Record, Old: Record>(catalog: &mut Catalog, table: u8, level: FormatLevel) {
-    add_record(catalog, Table::<(), Old>::new(table, ""));
-    let bytes = catalog.sample::<Old>().value.to_bytes();
-    let record = V::from_older(Old::VERSION, &bytes[1..]).expect("an older version stays readable");
-    assert_eq!(record.to_older(level), Some(bytes));
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename = "UserRecord")]
-struct UserRecord2 {
-    groups: Vec<String>,
-    buckets_max: u32,
-}
-
-impl Record for UserRecord2 {
-    const VERSION: u8 = 2;
+    catalog.encoded(format!("table {name} version {}", bytes[0]), &sample, &bytes);
+    let newest = V::LATER.last().map_or(FormatLevel::FIRST, |(_, level)| *level);
+    require_no_field_above::<V>(newest, "give it a further version in `versions!`");
 }
 
 /// Returns all variants of an enum that is a part of keys.
@@ -135,7 +141,7 @@ fn key_variants<K: Key>() -> impl Iterator<Item = K> {
 
 fn add_tables(catalog: &mut Catalog) {
     use tables::*;
-    let mut added = BTreeSet::from([USERS.number(), ALLOTMENTS.number(), REPAIR_NEEDS.number()]);
+    let mut added = BTreeSet::from([ALLOTMENTS.number(), REPAIR_NEEDS.number()]);
     macro_rules! add {
         ($($table:ident)+) => {$(
             $table.add_to(catalog);
@@ -147,13 +153,9 @@ fn add_tables(catalog: &mut Catalog) {
         ISSUER ENTRIES INODES LINKS INODE_RESERVATIONS EXTENTS OLD_VERSIONS OLD_REVISIONS TRASH REMOVED RANGES SHARES
         CHANGES DISPLACED BLOBS USES UPLOADS OPEN_UPLOADS ABANDONED GROUPS PLACED_ON RECEIPTS FREED SESSIONS CLAIMS
         CLAIMED_BY LOST_CLAIMS USAGE SUBDIRECTORIES QUOTAS CHARGES TRASH_BELOW EXCESS_TRASH GRANTS GRANTED_TO
-        GRANTED_BY ACCESS_KEYS USER_KEYS BUCKETS OWNED_BUCKETS BUCKET_SETTINGS KEPT_VERSIONS NULL_VERSIONS MULTIPARTS
+        GRANTED_BY USERS ACCESS_KEYS USER_KEYS BUCKETS OWNED_BUCKETS BUCKET_SETTINGS KEPT_VERSIONS NULL_VERSIONS MULTIPARTS
         PARTS ENDED_MULTIPARTS VERSION_PARTS INVITATIONS HOLDERS HOSTS LAST_NUMBERS
     }
-
-    // The newest version belongs to the trial level.
-    add_keys(catalog, USERS);
-    add_older_record::<UserRecord, UserRecord2>(catalog, USERS.number(), FormatLevel::FIRST);
 
     // These keys do not implement `Deserialize`.
     add_record(catalog, ALLOTMENTS);
@@ -178,6 +180,7 @@ fn add_call<R: Request>(catalog: &mut Catalog) -> (Service, u8) {
     if number != (Service::Namespace, <Once<SetNote>>::METHOD) {
         let name = format!("call {} {:03} version {}", R::SERVICE.name(), R::METHOD, R::VERSION);
         catalog.message::<R>(format!("{name} request"));
+        require_no_field_above::<R>(FormatLevel::FIRST, "add a request instead");
         catalog.message::<R::Reply>(format!("{name} reply"));
     }
     number
@@ -199,6 +202,7 @@ fn add_messages(catalog: &mut Catalog) {
     catalog.message::<Digest>("stream checksum");
 
     catalog.messages::<Refusal>("refusal");
+    require_no_field_above::<Refusal>(FormatLevel::FIRST, "add a refusal instead");
     // The texts of the other refusals may change.
     let refusal = Refusal::Unknown { is_retryable: true, text: "text".into() };
     catalog.bytes("refusal with class and text", encode(&refusal.for_peer()));

@@ -16,7 +16,7 @@ fn set_counters(machine: &mut Machine, change: impl Fn(&mut Counters)) {
     let key = COUNTERS.encode(&());
     let mut counters = Counters::from_bytes(&machine.state.pairs[&key[..]]).unwrap();
     change(&mut counters);
-    machine.state.pairs.insert(key.to_vec(), counters.to_bytes());
+    machine.state.pairs.insert(key.to_vec(), counters.to_bytes(FormatLevel::NEWEST));
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::build::Build;
-use crate::format::{FormatLevel, LevelRange};
+use crate::format::{Added, FormatLevel, LevelRange};
 use crate::id::NodeName;
+use crate::meta::cluster::request;
 use crate::meta::state::{CLUSTER, USERS};
 use crate::model::{AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote};
 use crate::settings::{SettingChange, SettingKey};
@@ -56,4 +57,18 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     machine.once(limit).unwrap();
     assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
     assert_eq!((row(&machine), settings(&machine)), (vec![3, 0, 7, 50], SettingKey::TrialNoteMax as usize + 1));
+}
+
+#[test]
+fn a_kept_result_has_the_fields_of_the_level_at_which_it_was_kept() {
+    type Grown = (u8, Added<2, u8>);
+    for (level, kept) in [(FormatLevel::FIRST, 0), (FormatLevel::SECOND, 2)] {
+        let machine = Machine::at_level(level, 0);
+        let mut tx = Transaction::open(&machine.state).unwrap();
+        let first = request::once::<Grown>(&mut tx, machine.key(1), |_| Ok((1, 2.into())));
+        assert_eq!(query(first), Ok((1, 2.into())));
+        tx.state.level = FormatLevel::TRIAL;
+        let retry = request::once::<Grown>(&mut tx, machine.key(1), |_| panic!("it has run twice"));
+        assert_eq!(query(retry), Ok((1, kept.into())));
+    }
 }

@@ -268,5 +268,5 @@ pub fn committed(inode: InodeId, commit: u64) -> Outcome {
 }
 
 pub fn reply(at: u64, outcome: &Outcome) -> RequestRecord {
-    RequestRecord { at: ClusterTime(at), user: String::new(), result: wire::encode(outcome) }
+    RequestRecord { at: ClusterTime(at), user: String::new(), result: wire::encode(outcome), level: Default::default() }
 }

@@ -1,8 +1,9 @@
 //! Compares the hello, the frames and the codes of connections with those of each release. See `formats/README.md`.
 
-use crate::frame::{FrameHeader, RequestHeader};
+use crate::frame::{FrameHeader, FrameKind, RequestHeader};
 use crate::hello::Hello;
 use crate::identity::{PeerIdentity, TrustDomain};
+use dfs_core::format::FormatLevel;
 use dfs_core::id::Role;
 use dfs_formats::Catalog;
 
@@ -13,7 +14,9 @@ fn encodings_are_those_of_the_releases() {
     let header = RequestHeader { service: 1, method: 2, version: 3, deadline_ms: 4, length: 5 };
     catalog.bytes("request header", header.encode());
     for header in (0..=u8::MAX).filter_map(|kind| FrameHeader::decode([kind, 0, 0, 0, 0]).ok()) {
-        catalog.bytes(format!("frame header {:?}", header.kind), FrameHeader { length: 6, ..header }.encode());
+        if header.kind != FrameKind::GrownMessage(FormatLevel::TRIAL.0 as u8) {
+            catalog.bytes(format!("frame header {:?}", header.kind), FrameHeader { length: 6, ..header }.encode());
+        }
     }
     for role in catalog.variants::<Role>() {
         let identity = PeerIdentity::new(TrustDomain(7), role.value, "8").unwrap();

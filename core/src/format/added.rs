@@ -1,0 +1,122 @@
+//! Fields that a later format level has added to a reply, a kept result or a record.
+//!
+//! Postcard has no tags, so a reader must know which fields the bytes contain. A value is therefore encoded *at a level*, and
+//! that level is stored or sent with it: in the frame of a reply, and as the version of a record. The Kafka protocol gives its
+//! fields versions in the same way.
+//!
+//! Serde passes no context to a field, so [`at_level`] keeps the level in a thread-local variable while it runs. Outside of it,
+//! values have the form of the first level. Requests and commands have no added fields.
+
+use super::FormatLevel;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cell::Cell;
+use std::ops::{Deref, DerefMut};
+
+/// A field that exists from the format level `LEVEL` on. Below that level it takes no bytes, and is read as the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Added<const LEVEL: u16, T>(pub T);
+
+/// The form of an added field below its level.
+#[derive(Serialize, Deserialize)]
+struct AbsentField;
+
+#[derive(Clone, Copy)]
+struct Levels {
+    /// Fields up to this level are present.
+    allowed: FormatLevel,
+    /// The highest level of a field that was present so far.
+    used: FormatLevel,
+}
+
+thread_local! {
+    static LEVELS: Cell<Levels> = const { Cell::new(Levels { allowed: FormatLevel::FIRST, used: FormatLevel::FIRST }) };
+}
+
+/// Restores the outer levels, also after a panic.
+struct Restore(Levels);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        LEVELS.set(self.0);
+    }
+}
+
+/// Runs `code`, which encodes or decodes with all fields up to `level`. Also returns the lowest level that gives the same bytes.
+pub fn at_level<T>(level: FormatLevel, code: impl FnOnce() -> T) -> (T, FormatLevel) {
+    let _outer = Restore(LEVELS.replace(Levels { allowed: level, used: FormatLevel::FIRST }));
+    (code(), LEVELS.get().used)
+}
+
+/// Returns true if a field of this level is present, and notes its use.
+fn is_present(level: FormatLevel) -> bool {
+    let Levels { allowed, used } = LEVELS.get();
+    if level <= allowed {
+        LEVELS.set(Levels { allowed, used: used.max(level) });
+    }
+    level <= allowed
+}
+
+impl<const LEVEL: u16, T: Serialize> Serialize for Added<LEVEL, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() || is_present(FormatLevel(LEVEL)) {
+            self.0.serialize(serializer)
+        } else {
+            AbsentField.serialize(serializer)
+        }
+    }
+}
+
+impl<'de, const LEVEL: u16, T: Deserialize<'de> + Default> Deserialize<'de> for Added<LEVEL, T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() || is_present(FormatLevel(LEVEL)) {
+            T::deserialize(deserializer).map(Added)
+        } else {
+            AbsentField::deserialize(deserializer).map(|AbsentField| Added::default())
+        }
+    }
+}
+
+impl<const LEVEL: u16, T> From<T> for Added<LEVEL, T> {
+    fn from(value: T) -> Self {
+        Added(value)
+    }
+}
+
+impl<const LEVEL: u16, T> Deref for Added<LEVEL, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<const LEVEL: u16, T> DerefMut for Added<LEVEL, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encoding::{decode, decode_at, encode, encode_at};
+
+    #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+    struct Grown(u8, Added<2, u8>, Added<4, u8>);
+
+    #[test]
+    fn each_level_has_the_fields_up_to_it_also_inside_of_other_values() {
+        let page = (vec![Grown(1, Added(2), Added(4)); 2], 9_u8);
+        for (level, used, item) in [(1, 1, &[1][..]), (2, 2, &[1, 2]), (3, 2, &[1, 2]), (4, 4, &[1, 2, 4])] {
+            let (bytes, lowest) = encode_at(FormatLevel(level), &page);
+            assert_eq!((&bytes, lowest), (&[&[2], item, item, &[9]].concat(), FormatLevel(used)));
+            let field = |place: usize| item.get(place).copied().unwrap_or_default();
+            assert_eq!(decode_at(lowest, &bytes), Ok((vec![Grown(1, field(1).into(), field(2).into()); 2], 9_u8)));
+        }
+        assert_eq!(
+            decode(&encode(&page)),
+            Ok((vec![(1_u8,); 2], 9_u8)),
+            "the type without the fields reads the first level"
+        );
+    }
+}

@@ -1,0 +1,31 @@
+//! What the cluster does differently from one format level to the next.
+//!
+//! Members of two releases apply the same log, so `apply` must never change what it does at a released level. A change gets a
+//! variant here, and the code keeps the earlier way for lower levels. The recorded logs in `formats/` check that it does.
+
+use super::FormatLevel;
+
+/// A rule that holds from some format level on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Behaviour {
+    /// `apply` writes the events of rights, keys, quotas and purges. Before, the leader wrote them in a later entry.
+    EventsInApply,
+}
+
+impl Behaviour {
+    /// Returns the first level that has the behaviour.
+    #[must_use]
+    pub const fn level(self) -> FormatLevel {
+        match self {
+            Behaviour::EventsInApply => FormatLevel::SECOND,
+        }
+    }
+}
+
+impl FormatLevel {
+    /// Returns true if a cluster at this level has the behaviour.
+    #[must_use]
+    pub fn has(self, behaviour: Behaviour) -> bool {
+        behaviour.level() <= self
+    }
+}

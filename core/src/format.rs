@@ -6,7 +6,7 @@
 mod added;
 mod behaviour;
 
-pub use added::{Added, at_level};
+pub use added::{Added, AtLevel, at_level};
 pub use behaviour::Behaviour;
 
 use serde::{Deserialize, Serialize};

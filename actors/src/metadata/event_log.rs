@@ -1,6 +1,7 @@
 //! Collects the decisions of the metadata leader, and writes them to the metadata in batches.
 //!
-//! No decision waits for its event. So a leader that fails can lose the events of its last second.
+//! No decision waits for its event. So a leader that fails can lose the events of its last second. The events of an
+//! operator's commands do not pass through here once the cluster has the second format level.
 
 use dfs_core::limit::{EVENTS_KEPT_MAX, EVENTS_PAGE_MAX};
 use dfs_core::meta::RecordEvents;
@@ -46,7 +47,8 @@ impl EventLog {
     pub(crate) async fn write(self, raft: RaftHandle) {
         loop {
             sleep(WRITE_INTERVAL).await;
-            let events = std::mem::take(&mut *self.waiting.lock());
+            let mut events = std::mem::take(&mut *self.waiting.lock());
+            events.retain(|event| event.decision.level() <= raft.state().level);
             for page in events.chunks(EVENTS_PAGE_MAX) {
                 if let Err(refusal) = raft.write(RecordEvents { events: page.to_vec() }).await {
                     tracing::debug!(%refusal, "events were not recorded");

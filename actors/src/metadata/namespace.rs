@@ -202,7 +202,7 @@ impl NamespaceArguments {
             Once::<MakeDirectory>::METHOD => self.write::<MakeDirectory>(inbound, client).await,
             Once::<RemoveDirectory>::METHOD => self.write::<RemoveDirectory>(inbound, client).await,
             Once::<MakeLink>::METHOD => self.write::<MakeLink>(inbound, client).await,
-            Once::<Purge>::METHOD => self.write::<Purge>(inbound, client).await,
+            Once::<Purge>::METHOD => self.change::<Purge>(inbound, client).await,
             Once::<ReserveInodes>::METHOD => self.write::<ReserveInodes>(inbound, client).await,
             Once::<SetAttributes>::METHOD => self.write::<SetAttributes>(inbound, client).await,
             FindEntry::METHOD => {
@@ -246,11 +246,10 @@ impl NamespaceArguments {
             NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
             ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
-            Once::<ChangeSettings>::METHOD => {
-                respond(inbound, |request, _| self.change_settings(request, client)).await
-            }
+            Once::<ChangeSettings>::METHOD => self.change::<ChangeSettings>(inbound, client).await,
             Once::<SetReplication>::METHOD => {
-                respond(inbound, |request, _| self.set_replication(request, client)).await
+                respond(inbound, async |request: Once<SetReplication>, _| Ok(self.record(client, request).await?.after))
+                    .await
             }
             ShowReplication::METHOD => {
                 respond(inbound, |ShowReplication { target }, _| {
@@ -258,7 +257,9 @@ impl NamespaceArguments {
                 })
                 .await;
             }
-            Once::<SetQuota>::METHOD => respond(inbound, |request, _| self.set_quota(request, client)).await,
+            Once::<SetQuota>::METHOD => {
+                respond(inbound, async |request: Once<SetQuota>, _| Ok(self.record(client, request).await?.after)).await
+            }
             ShowUsage::METHOD => {
                 respond(inbound, |request, _| self.read(client, move |access| access.show_usage(&request))).await;
             }
@@ -275,7 +276,10 @@ impl NamespaceArguments {
             }
             ListEvents::METHOD => {
                 let level = inbound.build.levels.newest;
-                respond(inbound, |request: ListEvents, _| self.list_events(request, client, level)).await;
+                respond(inbound, |ListEvents { first }, _| {
+                    self.read(client, move |access| access.events(first, level))
+                })
+                .await;
             }
             FindReceipts::METHOD => {
                 respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
@@ -300,10 +304,12 @@ impl NamespaceArguments {
                 respond(inbound, |ListRevocations { first }, _| raft.read(move |view| meta::revocations(view, first)))
                     .await;
             }
-            Once::<AddUser>::METHOD => respond(inbound, |request, _| self.add_user(request, client)).await,
-            Once::<RemoveUser>::METHOD => respond(inbound, |request, _| self.remove_user(request, client)).await,
-            Once::<SetMembership>::METHOD => respond(inbound, |request, _| self.set_membership(request, client)).await,
-            Once::<ChangeGrant>::METHOD => respond(inbound, |request, _| self.change_grant(request, client)).await,
+            Once::<AddUser>::METHOD => {
+                respond(inbound, async |request: Once<AddUser>, _| self.record(client, request).await.map(drop)).await
+            }
+            Once::<RemoveUser>::METHOD => self.change::<RemoveUser>(inbound, client).await,
+            Once::<SetMembership>::METHOD => self.change::<SetMembership>(inbound, client).await,
+            Once::<ChangeGrant>::METHOD => self.change::<ChangeGrant>(inbound, client).await,
             WhoAmI::METHOD => respond(inbound, |WhoAmI {}, _| self.look_up(client, |access| access.who_am_i())).await,
             ShowUser::METHOD => {
                 respond(inbound, |ShowUser { name }, _| self.look_up(client, move |access| access.show_user(&name)))
@@ -332,6 +338,14 @@ impl NamespaceArguments {
         Once<R>: Request + LogCommand<Outcome = <Once<R> as Request>::Reply>,
     {
         respond(inbound, |request: Once<R>, _| self.raft.write_for(client, request)).await;
+    }
+
+    /// Like [`NamespaceArguments::write`], for a request that causes events.
+    async fn change<R>(&self, inbound: InboundRequest, client: &Caller)
+    where
+        Once<R>: Request + LogCommand<Outcome = <Once<R> as Request>::Reply>,
+    {
+        respond(inbound, |request: Once<R>, _| self.record(client, request)).await;
     }
 }
 

@@ -20,7 +20,7 @@ pub struct EventReport {
     /// When the decision was made, as in RFC 3339.
     pub time: String,
     /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery`,
-    /// `session`, `access`, `bucket`, `quota` or `redundancy`.
+    /// `session`, `access`, `bucket`, `quota`, `purge` or `redundancy`.
     pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
@@ -78,6 +78,7 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::RevocationsReturned { .. } => "access",
         Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
+        Decision::Purged { .. } => "purge",
         Decision::RedundancySet { .. } => "redundancy",
     }
 }
@@ -155,6 +156,15 @@ fn sentence(decision: &Decision) -> String {
             format!("{by} has {} the access key {id} for {user}", if *is_imported { "imported" } else { "created" })
         }
         Decision::AccessKeyRevoked { by, id, user } => format!("{by} has revoked the access key {id} of {user}"),
+        Decision::Purged { by, place, is_prefix, files, bytes } => {
+            let purged = format!("{by} has purged {} ({})", count(*files, "file", "files"), ByteCount(*bytes));
+            match &place.name {
+                None => purged,
+                Some(name) if name.is_empty() => format!("{purged} of the whole cluster"),
+                Some(name) if *is_prefix => format!("{purged} whose names start with {name}"),
+                Some(name) => format!("{purged} with the name {name}"),
+            }
+        }
         Decision::KeySecretExported { by } => format!("{by} has exported the secret of all access keys"),
         Decision::KeySecretImported { by } => format!("{by} has imported the secret of all access keys"),
         Decision::BucketCreated { by, place, owner } => format!("{by} has created the bucket {place} for {owner}"),

@@ -76,6 +76,22 @@ impl<'de, const LEVEL: u16, T: Deserialize<'de> + Default> Deserialize<'de> for 
     }
 }
 
+/// A value that is always encoded with its fields up to the format level `LEVEL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AtLevel<const LEVEL: u16, T>(pub T);
+
+impl<const LEVEL: u16, T: Serialize> Serialize for AtLevel<LEVEL, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        at_level(FormatLevel(LEVEL), || self.0.serialize(serializer)).0
+    }
+}
+
+impl<'de, const LEVEL: u16, T: Deserialize<'de>> Deserialize<'de> for AtLevel<LEVEL, T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        at_level(FormatLevel(LEVEL), || T::deserialize(deserializer)).0.map(AtLevel)
+    }
+}
+
 impl<const LEVEL: u16, T> From<T> for Added<LEVEL, T> {
     fn from(value: T) -> Self {
         Added(value)

@@ -2,4 +2,5 @@
 
 mod authorization;
 pub mod command;
+pub mod decision;
 pub mod entry;

@@ -11,6 +11,7 @@ mod decoding;
 mod directory;
 mod domains;
 mod edit;
+mod event;
 mod extent;
 mod extent_limit;
 mod formats;
@@ -72,7 +73,7 @@ use super::tree::listing::list;
 use super::tree::replication::show_replication;
 use super::*;
 use crate::checksum::Digest;
-use crate::format::FormatLevel;
+use crate::format::{Behaviour, FormatLevel};
 use crate::id::{
     BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation, InodeId, NodeId,
     OperationId, RequestId, Revision, StoreId, UploadNonce,
@@ -177,6 +178,8 @@ pub struct Machine {
     pub signer: Option<Signer>,
     /// The operation of the next requests.
     pub operation: OperationId,
+    /// The format level at which the cluster has started.
+    level: FormatLevel,
     /// True if all tables are checked after each entry.
     is_checked: bool,
     /// What clients remember about their open uploads.
@@ -199,6 +202,7 @@ impl Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
         machine.apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
+        machine.level = level;
         for node in 1..=nodes {
             machine.register(node, u128::from(node), u128::from(node)).unwrap();
         }
@@ -233,7 +237,9 @@ impl Machine {
 
     /// Returns the next entry.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
-        Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command)
+        let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
+        *entry.wall_time = self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
+        entry
     }
 
     /// Applies an entry. A refused entry must change only what a tick changes.

@@ -314,6 +314,19 @@ pub enum Decision {
         /// The id of the key.
         key: KeyId,
     },
+    /// Deleted files were purged, and can no longer be restored.
+    Purged {
+        /// Who has purged them.
+        by: String,
+        /// Their name, or the start of their names, as a name below the root.
+        place: EventPlace,
+        /// True if `place` has the start of their names.
+        is_prefix: bool,
+        /// Number of files and versions.
+        files: u64,
+        /// Their total size.
+        bytes: u64,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -335,20 +348,77 @@ impl Decision {
             | Decision::QuotaChanged { change: ChangedQuota { place, .. }, .. }
             | Decision::BucketCreated { place, .. }
             | Decision::BucketRemoved { place, .. }
+            | Decision::Purged { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
             Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
             _ => None,
         }
     }
 
-    /// Counts `next` in this decision, if it does the same to another file. Otherwise, a change of many files would push all
+    /// Counts `next` in this decision, if it does the same to further files. Otherwise, a change of many files would push all
     /// other events out of the log.
     pub fn absorb(&mut self, next: &Decision) -> bool {
-        let Decision::RedundancySet { by, copies, others, .. } = self else { return false };
-        let is_same =
-            matches!(next, Decision::RedundancySet { by: user, copies: number, .. } if user == by && number == copies);
-        *others += u64::from(is_same);
-        is_same
+        match (self, next) {
+            (
+                Decision::RedundancySet { by, copies, others, .. },
+                Decision::RedundancySet { by: user, copies: number, .. },
+            ) if by == user && copies == number => {
+                *others += 1;
+            }
+            (
+                Decision::Purged { by, place, is_prefix, files, bytes },
+                Decision::Purged { by: user, place: name, is_prefix: kind, files: more, bytes: size },
+            ) if (&*by, &*place, &*is_prefix) == (user, name, kind) => {
+                (*files, *bytes) = (*files + more, bytes.saturating_add(*size));
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Returns the lowest format level whose builds can decode the decision.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        match self {
+            Decision::Purged { .. } => FormatLevel::SECOND,
+            Decision::LeaderElected { .. }
+            | Decision::MetadataNodeAdded { .. }
+            | Decision::MetadataNodeRemoved { .. }
+            | Decision::StorageNodeStarted { .. }
+            | Decision::HealthChanged { .. }
+            | Decision::ModeSet { .. }
+            | Decision::DiskFailing { .. }
+            | Decision::SettingsChanged { .. }
+            | Decision::RepairBegan { .. }
+            | Decision::RepairStuck { .. }
+            | Decision::RepairEnded { .. }
+            | Decision::RebalanceBegan
+            | Decision::RebalanceEnded { .. }
+            | Decision::MetadataRecovered { .. }
+            | Decision::UnknownChunksDiscarded { .. }
+            | Decision::KeyRevoked { .. }
+            | Decision::RevocationsReturned { .. }
+            | Decision::SessionEnded { .. }
+            | Decision::UserAdded { .. }
+            | Decision::UserRemoved { .. }
+            | Decision::MembershipSet { .. }
+            | Decision::GrantChanged { .. }
+            | Decision::QuotaChanged { .. }
+            | Decision::RedundancySet { .. }
+            | Decision::AccessKeyCreated { .. }
+            | Decision::AccessKeyRevoked { .. }
+            | Decision::KeySecretExported { .. }
+            | Decision::KeySecretImported { .. }
+            | Decision::BucketCreated { .. }
+            | Decision::BucketRemoved { .. }
+            | Decision::BucketLimitSet { .. }
+            | Decision::LevelRaised { .. }
+            | Decision::Invited { .. }
+            | Decision::InvitationRevoked { .. }
+            | Decision::Joined { .. }
+            | Decision::HostRemoved { .. }
+            | Decision::IssuerSet { .. } => FormatLevel::FIRST,
+        }
     }
 
     /// Removes what a build cannot decode whose newest format level is `level`.
@@ -398,6 +468,7 @@ impl Decision {
             | Decision::BucketCreated { .. }
             | Decision::BucketRemoved { .. }
             | Decision::BucketLimitSet { .. }
+            | Decision::Purged { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

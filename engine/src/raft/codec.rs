@@ -6,6 +6,7 @@
 use super::types::{LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id};
 use crate::key_value::Pairs;
 use dfs_core::encoding;
+use dfs_core::format::{AtLevel, FormatLevel};
 use dfs_core::meta::Entry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -199,13 +200,16 @@ enum PayloadForm<E> {
     Blank,
     Normal(E),
     Membership(MembershipForm),
+    /// An entry that a build of the first format level cannot decode.
+    SecondLevel(AtLevel<2, E>),
 }
 
 impl<'e> From<&'e LogEntry> for EntryForm<&'e Entry> {
     fn from(entry: &'e LogEntry) -> Self {
         let payload = match &entry.payload {
             Payload::Blank => PayloadForm::Blank,
-            Payload::Normal(entry) => PayloadForm::Normal(entry),
+            Payload::Normal(entry) if entry.level() == FormatLevel::FIRST => PayloadForm::Normal(entry),
+            Payload::Normal(entry) => PayloadForm::SecondLevel(AtLevel(entry)),
             Payload::Membership(membership) => PayloadForm::Membership(membership.into()),
         };
         EntryForm { id: entry.log_id.into(), payload }
@@ -217,7 +221,7 @@ impl EntryForm {
     pub(super) fn into_entry(self) -> Result<LogEntry, CodecError> {
         let payload = match self.payload {
             PayloadForm::Blank => Payload::Blank,
-            PayloadForm::Normal(entry) => Payload::Normal(entry),
+            PayloadForm::Normal(entry) | PayloadForm::SecondLevel(AtLevel(entry)) => Payload::Normal(entry),
             PayloadForm::Membership(membership) => Payload::Membership(membership.try_into()?),
         };
         Ok(LogEntry { log_id: self.id.into(), payload })

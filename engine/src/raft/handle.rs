@@ -20,7 +20,9 @@ use super::state::{LogProgress, MemberProgress, RaftState};
 use super::writer::LogWriter;
 use super::{RaftFailure, StateView, backup};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::meta::{Access, Caller, HistoryProgress, LogCommand, MetadataError, Proposal, StateReader, StorageNodes};
+use dfs_core::meta::{
+    Access, Caller, HistoryProgress, LogCommand, MetadataError, Outcome, Proposal, StateReader, StorageNodes,
+};
 use dfs_core::model::Signer;
 use dfs_core::position::{LeadershipId, LogPosition};
 use dfs_core::refusal::Refusal;
@@ -80,11 +82,18 @@ impl RaftHandle {
     /// # Errors
     /// Those of [`RaftHandle::write`].
     pub async fn write_for<C: LogCommand>(&self, caller: &Caller, command: C) -> Result<C::Outcome, Refusal> {
-        let proposal = command.into();
+        C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
+    }
+
+    /// Like [`RaftHandle::write_for`], for a command of any type.
+    ///
+    /// # Errors
+    /// Those of [`RaftHandle::write`].
+    pub async fn write_proposal(&self, caller: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {
         if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
             Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
         }
-        C::outcome(self.writer.write_proposal(caller.clone(), proposal).await?).ok_or(Refusal::Internal)
+        self.writer.write_proposal(caller.clone(), proposal).await
     }
 
     /// Refuses a command before it is in the log. Anybody can send requests without a key, and they must not fill it.
@@ -92,7 +101,7 @@ impl RaftHandle {
         self.look_up(move |view| proposal.check(&Access::of(view, &caller)?)).await
     }
 
-    /// Returns the user of the access key that has signed a request, for events and the audit log. Returns `None` for other
+    /// Returns the user of the access key that has signed a request, for the audit log. Returns `None` for other
     /// callers, and if the state of this node has no such key.
     pub async fn key_user(&self, caller: &Caller) -> Option<String> {
         self.writer.key_user(caller).await

@@ -271,7 +271,7 @@ fn store_level(
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> impl Future<Output = Result<(), Refusal>> + use<> {
     let levels = request.entries.iter().filter_map(|entry| match &entry.payload {
-        Payload::Normal(entry) => Some(entry.command.level()),
+        Payload::Normal(entry) => Some(entry.level()),
         Payload::Blank | Payload::Membership(_) => None,
     });
     let machine = &local.network.machine;

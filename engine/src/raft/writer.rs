@@ -50,16 +50,16 @@ impl LogWriter {
     /// Like [`LogWriter::write`], for a command of any type.
     pub(super) async fn write_proposal(&self, caller: Caller, command: Proposal) -> Result<Outcome, Refusal> {
         let key_user = if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
-        let mut entry = {
+        let entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
             let time = self.local.clock.read(state.term, state.cluster_time);
-            let entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
+            let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
+            entry.set_wall_time(self.wall_clock.now(), state.level);
             // Members with an older build could not decode it.
             entry.check_level(state.level)?;
             entry
         };
-        entry.limit_time(self.wall_clock.now());
         entry.check_size()?;
         self.check_quorum()?;
         let (write, end) = self.writes.join(entry.request_digest())?;

@@ -1,15 +1,13 @@
-//! Runs queries for their callers, and serves the changes of users, grants, quotas and redundancy.
+//! Runs queries for their callers, and writes the commands that cause events.
 //!
-//! The state machine decides what is allowed. This module adds an event with the name of the caller for each change.
+//! The state machine decides what is allowed, and which events a command causes.
 
 use super::NamespaceArguments;
-use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, StateReader};
+use dfs_core::format::Behaviour;
+use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
-use dfs_core::wire::metadata::{
-    AddUser, ChangeGrant, ChangedGrant, ChangedQuota, ChangedReplication, Decision, EventPlace, Once, Quota,
-    RemoveUser, Replication, SetMembership, SetQuota, SetReplication,
-};
+use dfs_core::wire::metadata::{Decision, Event};
 use dfs_core::wire::request::NAMESPACE;
 
 impl NamespaceArguments {
@@ -41,84 +39,32 @@ impl NamespaceArguments {
         self.look_up(caller, |access| Ok(access.require_observer()?)).await
     }
 
-    pub(super) async fn add_user(&self, request: Once<AddUser>, client: &Caller) -> Result<(), Refusal> {
-        let AddUser { name: user, home } = request.request.clone();
-        let decisions = |by, place: &Option<EventPlace>| {
-            vec![Decision::UserAdded { by, user, home: place.clone().zip(home.map(|home| home.quota)) }]
-        };
-        self.record(client, request, decisions).await.map(drop)
+    /// Writes a command that causes events.
+    pub(super) async fn record<C: LogCommand>(&self, client: &Caller, command: C) -> Result<C::Outcome, Refusal> {
+        C::outcome(self.record_proposal(client, command.into()).await?).ok_or(Refusal::Internal)
     }
 
-    pub(super) async fn remove_user(&self, request: Once<RemoveUser>, client: &Caller) -> Result<(), Refusal> {
-        let user = request.request.name.clone();
-        self.record(client, request, |by, ()| vec![Decision::UserRemoved { by, user }]).await
-    }
-
-    pub(super) async fn set_membership(
-        &self,
-        request: Once<SetMembership>,
-        client: &Caller,
-    ) -> Result<Vec<String>, Refusal> {
-        let (group, is_member) = (request.request.group.clone(), request.request.is_member);
-        let decisions = move |by: String, changed: &Vec<String>| {
-            let decision = |user| Decision::MembershipSet { by: by.clone(), user, group: group.clone(), is_member };
-            changed.iter().cloned().map(decision).collect()
-        };
-        self.record(client, request, decisions).await
-    }
-
-    pub(super) async fn change_grant(
-        &self,
-        request: Once<ChangeGrant>,
-        client: &Caller,
-    ) -> Result<ChangedGrant, Refusal> {
-        let principal = request.request.principal.clone();
-        let decisions = |by, change: &ChangedGrant| {
-            let decision = Decision::GrantChanged { by, principal, change: change.clone() };
-            (change.before != change.after).then_some(decision).into_iter().collect()
-        };
-        self.record(client, request, decisions).await
-    }
-
-    pub(super) async fn set_quota(&self, request: Once<SetQuota>, client: &Caller) -> Result<Quota, Refusal> {
-        let decisions = |by, change: &ChangedQuota| {
-            let decision = Decision::QuotaChanged { by, change: change.clone() };
-            (change.before != change.after).then_some(decision).into_iter().collect()
-        };
-        Ok(self.record(client, request, decisions).await?.after)
-    }
-
-    pub(super) async fn set_replication(
-        &self,
-        request: Once<SetReplication>,
-        client: &Caller,
-    ) -> Result<Replication, Refusal> {
-        let decisions = |by, ChangedReplication { place, before, after }: &ChangedReplication| {
-            let decision = Decision::RedundancySet { by, place: place.clone(), copies: after.copies, others: 0 };
-            (*before != after.copies).then_some(decision).into_iter().collect()
-        };
-        Ok(self.record(client, request, decisions).await?.after)
-    }
-
-    /// Writes a command, and adds the events that `decisions` makes from the name of the caller and the result.
-    ///
-    /// This is a task of its own. Otherwise a caller could avoid the events with a short deadline.
-    pub(super) async fn record<C>(
-        &self,
-        client: &Caller,
-        command: C,
-        decisions: impl FnOnce(String, &C::Outcome) -> Vec<Decision> + Send + 'static,
-    ) -> Result<C::Outcome, Refusal>
-    where
-        C: LogCommand<Outcome: Send + 'static> + Send + 'static,
-    {
+    async fn record_proposal(&self, client: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {
+        if self.raft.state().level.has(Behaviour::EventsInApply) {
+            return self.raft.write_proposal(client, proposal).await;
+        }
+        // This is a task of its own. Otherwise a caller could avoid the events with a short deadline.
         let (raft, events, client) = (self.raft.clone(), self.events.clone(), client.clone());
         let task = self.scope.spawn(async move {
-            let by = raft.key_user(&client).await.unwrap_or_else(|| client.to_string());
-            let outcome = raft.write_for(&client, command).await?;
-            decisions(by, &outcome).into_iter().for_each(|decision| events.add(decision));
+            let (asked, caller) = (proposal.clone(), client.clone());
+            let pending = raft.read(move |view| asked.pending_events(view, &caller)).await?;
+            let outcome = raft.write_proposal(&client, proposal).await?;
+            let decisions = pending.into_iter().flat_map(|pending| pending.decisions(&outcome));
+            decisions.for_each(|decision| events.add(decision));
             Ok(outcome)
         });
         task.await.unwrap_or(Err(Refusal::Stopping))
+    }
+
+    /// Writes the event of a decision that is no command, and waits until it is committed.
+    pub(super) async fn record_event(&self, decision: Decision) -> Result<(), Refusal> {
+        self.raft
+            .write(RecordEvents { events: vec![Event { at: self.endpoint.world().wall_clock.now(), decision }] })
+            .await
     }
 }

@@ -19,9 +19,7 @@ impl NamespaceArguments {
             Once::<CreateAccessKey>::METHOD => {
                 respond(inbound, |request, _| self.create_access_key(request, client)).await;
             }
-            Once::<RevokeAccessKey>::METHOD => {
-                respond(inbound, |request, _| self.revoke_access_key(request, client)).await;
-            }
+            Once::<RevokeAccessKey>::METHOD => self.change::<RevokeAccessKey>(inbound, client).await,
             ListAccessKeys::METHOD => {
                 respond(inbound, |request, _| self.read(client, move |access| access.list_access_keys(&request))).await;
             }
@@ -30,7 +28,7 @@ impl NamespaceArguments {
                     .await;
             }
             ExportKeySecret::METHOD => respond(inbound, |ExportKeySecret {}, _| self.export_secret(client)).await,
-            Once::<ImportKeySecret>::METHOD => respond(inbound, |request, _| self.import_secret(request, client)).await,
+            Once::<ImportKeySecret>::METHOD => self.change::<ImportKeySecret>(inbound, client).await,
             _ => self.serve_machines(inbound, client).await,
         }
     }
@@ -39,35 +37,16 @@ impl NamespaceArguments {
         let (Once { key, request }, salt) = (request, self.entropy.number());
         self.check_space_for(key).await?;
         let command = self.read(client, move |access| access.seal_access_key(request, salt)).await?;
-        let decisions = |by, created: &AccessKeyInfo| {
-            let AccessKeyInfo { id, user, is_imported, .. } = created.clone();
-            vec![Decision::AccessKeyCreated { by, id, user, is_imported }]
-        };
-        let AccessKeyInfo { id, salt, .. } = self.record(client, key.of(command), decisions).await?;
+        let AccessKeyInfo { id, salt, .. } = self.record(client, key.of(command)).await?;
         let found = self.raft.look_up(move |view| meta::access_key(view, &id)).await?;
         // A retry gets the kept result. By then, the id may belong to the key of another user.
         if found.info.salt == salt { Ok(found) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
     }
 
-    async fn revoke_access_key(
-        &self,
-        request: Once<RevokeAccessKey>,
-        client: &Caller,
-    ) -> Result<AccessKeyInfo, Refusal> {
-        let decisions = |by, revoked: &AccessKeyInfo| {
-            vec![Decision::AccessKeyRevoked { by, id: revoked.id.clone(), user: revoked.user.clone() }]
-        };
-        self.record(client, request, decisions).await
-    }
-
     async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {
         let secret = self.look_up(client, |access| access.export_key_secret()).await?;
-        self.events.add(Decision::KeySecretExported { by: client.to_string() });
+        self.record_event(Decision::KeySecretExported { by: client.to_string() }).await?;
         audit::record_done(client, None, NAMESPACE.name(ExportKeySecret::METHOD));
         Ok(secret)
-    }
-
-    async fn import_secret(&self, request: Once<ImportKeySecret>, client: &Caller) -> Result<(), Refusal> {
-        self.record(client, request, |by, ()| vec![Decision::KeySecretImported { by }]).await
     }
 }

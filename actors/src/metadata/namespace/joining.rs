@@ -3,14 +3,14 @@
 use super::{NamespaceArguments, refuse, respond};
 use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::limit::{INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX};
-use dfs_core::meta::{self, AddInvitation, Caller, Enrol, Enrolment, MetadataError, RecordHolder};
+use dfs_core::meta::{self, AddInvitation, Caller, Enrol, MetadataError, RecordHolder};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, CertificateChain, Decision, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined,
-    KeyHolder, ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost,
-    RemoveMetadataNode, RenewCertificate, RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
+    AddMetadataNode, CertificateChain, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined, KeyHolder,
+    ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode,
+    RenewCertificate, RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use dfs_engine::raft::StateView;
 use dfs_transport::authority::Issuer;
@@ -39,12 +39,14 @@ impl NamespaceArguments {
         match inbound.method {
             Invite::METHOD => respond(inbound, |request, _| self.invite(request, sender, client)).await,
             ListInvitations::METHOD => respond(inbound, |ListInvitations {}, _| self.invitations()).await,
-            RevokeInvitation::METHOD => respond(inbound, |request, _| self.revoke_invitation(request, client)).await,
+            RevokeInvitation::METHOD => {
+                respond(inbound, |request: RevokeInvitation, _| self.record(client, request)).await
+            }
             Join::METHOD => respond(inbound, |request, _| self.join(request, sender)).await,
             ProbePorts::METHOD => respond(inbound, |request, _| self.probe(request, sender)).await,
             RenewCertificate::METHOD => respond(inbound, |request, _| self.renew_certificate(request, sender)).await,
             Once::<SetIssuer>::METHOD => respond(inbound, |request, _| self.set_issuer(request, client)).await,
-            RevokeIssuers::METHOD => respond(inbound, |request, _| self.revoke_issuers(request, client)).await,
+            RevokeIssuers::METHOD => respond(inbound, |request: RevokeIssuers, _| self.record(client, request)).await,
             ListIssuers::METHOD => respond(inbound, |ListIssuers {}, _| raft.read(|view| meta::issuers(view))).await,
             ListHolders::METHOD => {
                 respond(inbound, |ListHolders { after }, _| raft.read(move |view| meta::holders(view, after))).await;
@@ -57,7 +59,7 @@ impl NamespaceArguments {
                     let SetNodeMode { node, mode } = request.request;
                     // A host cannot undo what an operator has decided.
                     let retires = matches!(mode, NodeMode::Draining | NodeMode::Removed);
-                    self.set_mode(request, &self.owner(sender, client, NodeName::storage(node), retires).await?).await
+                    self.record(&self.owner(sender, client, NodeName::storage(node), retires).await?, request).await
                 })
                 .await;
             }
@@ -107,32 +109,15 @@ impl NamespaceArguments {
         let chain = signed.map_err(|_| Refusal::Malformed)?;
         let (invitation, expires) = (key.id(), WallTime(now.0 + whole_milliseconds(validity)));
         let by = client.to_string();
-        let info = InvitationInfo {
-            key: invitation,
-            role: role.clone(),
-            uses,
-            used: 0,
-            expires,
-            by,
-            by_key: sender.key,
-            is_revoked: false,
-        };
-        let decisions =
-            move |by, is_new: &bool| Vec::from_iter(is_new.then_some(Decision::Invited { by, invitation, role, uses }));
-        self.record(client, AddInvitation { info, now }, decisions).await.map(|_| chain)
+        let info =
+            InvitationInfo { key: invitation, role, uses, used: 0, expires, by, by_key: sender.key, is_revoked: false };
+        self.record(client, AddInvitation { info, now }).await.map(|_| chain)
     }
 
     async fn invitations(&self) -> Result<Vec<InvitationInfo>, Refusal> {
         let mut invitations = self.raft.read(|view| meta::invitations(view)).await?;
         invitations.retain(|invitation| invitation.expires > self.now());
         Ok(invitations)
-    }
-
-    async fn revoke_invitation(&self, request: RevokeInvitation, client: &Caller) -> Result<bool, Refusal> {
-        let invitation = request.key;
-        let decisions =
-            move |by, is_new: &bool| Vec::from_iter(is_new.then_some(Decision::InvitationRevoked { by, invitation }));
-        self.record(client, request, decisions).await
     }
 
     async fn join(&self, request: Join, sender: Sender) -> Result<Joined, Refusal> {
@@ -142,7 +127,7 @@ impl NamespaceArguments {
         if nodes.len() > JOINED_NODES_MAX || (sender.role == Role::Host) != (holder.key.id() == sender.key) {
             return Err(Refusal::Malformed);
         }
-        let invitation = self.check_sender(sender).await?;
+        self.check_sender(sender).await?;
         if !keys().all(|key| is_proven(key, sender.key)) {
             return Err(Refusal::Malformed);
         } else if time.0.abs_diff(now.0) > JOIN_CLOCK_DIFFERENCE_MAX_MS {
@@ -150,12 +135,8 @@ impl NamespaceArguments {
         }
         let (issuer, key) = (self.issuer().await?, holder.key.id());
         let ids = nodes.iter().map(|(role, key)| (*role, key.key.id())).collect();
-        let decisions = move |_, Enrolment { holders, is_new }: &Enrolment| {
-            let (holder, nodes) = (holders[0].clone(), holders.len() as u32 - 1);
-            Vec::from_iter(is_new.then_some(Decision::Joined { holder, key, nodes, invitation }))
-        };
         let command = Enrol { sender: sender.key, holder: key, name, nodes: ids, now };
-        let holders = self.record(&Caller::Cluster, command, decisions).await?.holders;
+        let holders = self.record(&Caller::Cluster, command).await?.holders;
         let mut certificates = Vec::new();
         for (holder, key) in holders.into_iter().zip(keys()) {
             let chain = issuer.certify(holder.role, &holder.name, key.key, now).map_err(|_| Refusal::Internal)?;
@@ -166,14 +147,12 @@ impl NamespaceArguments {
         Ok(Joined { cluster, members: leadership.members, certificates })
     }
 
-    /// Checks that a joiner has a valid invitation, and returns its id. Others cannot make the leader write or send anything.
-    async fn check_sender(&self, sender: Sender) -> Result<Option<KeyId>, Refusal> {
+    /// Checks that a joiner has a valid invitation. Others cannot make the leader write or send anything.
+    async fn check_sender(&self, sender: Sender) -> Result<(), Refusal> {
         let now = self.now();
         match sender.role {
-            Role::Joiner => {
-                self.raft.read(move |view| meta::valid_invitation(view, sender.key, now)).await.map(|it| Some(it.key))
-            }
-            _ => self.raft.read_index().await.map(|()| None),
+            Role::Joiner => self.raft.read(move |view| meta::valid_invitation(view, sender.key, now)).await.map(drop),
+            _ => self.raft.read_index().await,
         }
     }
 
@@ -209,7 +188,9 @@ impl NamespaceArguments {
             _ => match self.raft.read(find).await {
                 Err(Refusal::Join(JoinRefusal::UnknownKey)) if shown.issuers.is_empty() => {
                     let PeerIdentity { role, name, .. } = shown.peer.clone();
-                    self.record_holder(sender.key, KeyHolder { role, name, host: certified_host(&chain[0]) }).await?;
+                    // The root key has certified it.
+                    let holder = KeyHolder { role, name, host: certified_host(&chain[0]) };
+                    self.record(&Caller::Cluster, RecordHolder { key: sender.key, holder }).await?;
                     self.raft.read(find).await?
                 }
                 found => found?,
@@ -220,12 +201,6 @@ impl NamespaceArguments {
         self.revocations.check(&peer, sender.key).await?;
         let chain = Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
         chain.map_err(|_| Refusal::Internal)
-    }
-
-    /// Records a key that the root key has certified.
-    async fn record_holder(&self, key: KeyId, holder: KeyHolder) -> Result<(), Refusal> {
-        let joined = Decision::Joined { holder: holder.clone(), key, nodes: 0, invitation: None };
-        self.record(&Caller::Cluster, RecordHolder { key, holder }, |_, ()| vec![joined]).await
     }
 
     async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
@@ -239,14 +214,7 @@ impl NamespaceArguments {
         if trial.is_none_or(|trial| trial.issuers != [key] || trial.history != history) {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
-        self.record(client, request, move |by, ()| vec![Decision::IssuerSet { by, key }]).await
-    }
-
-    async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
-        let decisions = |by: String, keys: &Vec<KeyId>| {
-            keys.iter().map(|&key| Decision::KeyRevoked { by: by.clone(), key }).collect()
-        };
-        self.record(client, request, decisions).await
+        self.record(client, request).await
     }
 
     async fn remove_host(&self, request: Once<RemoveHost>, sender: Sender, client: &Caller) -> Result<(), Refusal> {
@@ -263,7 +231,7 @@ impl NamespaceArguments {
             return Err(JoinRefusal::HostHasNode(member).into());
         }
         let caller = if sender.role == Role::Host { host_caller(&host) } else { client.clone() };
-        self.record(&caller, request, |by, ()| vec![Decision::HostRemoved { by, host }]).await
+        self.record(&caller, request).await
     }
 }
 

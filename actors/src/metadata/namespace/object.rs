@@ -5,9 +5,9 @@ use dfs_core::meta::{Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AbortMultipart, BucketInfo, ChangeBucket, ChangeObject, ChangedGrants, CompleteMultipart, CreateBucket,
-    CreateMultipart, Decision, DeleteObjects, EventPlace, FindBucket, ListBuckets, ListMultiparts, ListObjects,
-    ListParts, ListVersions, Once, OpenObject, OpenedObject, PutDirectory, RemoveBucket, SetBucketLimit, ShowBucket,
+    AbortMultipart, BucketInfo, ChangeBucket, ChangeObject, CompleteMultipart, CreateBucket, CreateMultipart,
+    DeleteObjects, FindBucket, ListBuckets, ListMultiparts, ListObjects, ListParts, ListVersions, Once, OpenObject,
+    OpenedObject, PutDirectory, RemoveBucket, SetBucketLimit, ShowBucket,
 };
 use dfs_transport::endpoint::InboundRequest;
 
@@ -15,10 +15,10 @@ impl NamespaceArguments {
     /// Serves a request about buckets or objects. Passes others on to [`NamespaceArguments::serve_access_keys`].
     pub(super) async fn serve_objects(&self, inbound: InboundRequest, client: &Caller) {
         match inbound.method {
-            Once::<SetBucketLimit>::METHOD => respond(inbound, |request, _| self.limit_buckets(request, client)).await,
+            Once::<SetBucketLimit>::METHOD => self.change::<SetBucketLimit>(inbound, client).await,
             Once::<CreateBucket>::METHOD => respond(inbound, |request, _| self.create_bucket(request, client)).await,
-            Once::<RemoveBucket>::METHOD => respond(inbound, |request, _| self.remove_bucket(request, client)).await,
-            Once::<ChangeBucket>::METHOD => respond(inbound, |request, _| self.change_bucket(request, client)).await,
+            Once::<RemoveBucket>::METHOD => self.change::<RemoveBucket>(inbound, client).await,
+            Once::<ChangeBucket>::METHOD => self.change::<ChangeBucket>(inbound, client).await,
             FindBucket::METHOD => {
                 respond(inbound, |request, _| self.look_up(client, move |access| access.find_bucket(&request))).await;
             }
@@ -71,36 +71,8 @@ impl NamespaceArguments {
         Ok(OpenedObject { locations: self.with_tokens(groups, client)?, ..object })
     }
 
-    async fn limit_buckets(&self, request: Once<SetBucketLimit>, client: &Caller) -> Result<(), Refusal> {
-        let SetBucketLimit { user, buckets } = request.request.clone();
-        self.record(client, request, move |by, ()| vec![Decision::BucketLimitSet { by, user, buckets }]).await
-    }
-
     async fn create_bucket(&self, request: Once<CreateBucket>, client: &Caller) -> Result<BucketInfo, Refusal> {
         self.check_space_for(request.key).await?;
-        let decisions = |by, bucket: &BucketInfo| {
-            vec![Decision::BucketCreated { by, place: place_of(bucket), owner: bucket.owner.clone() }]
-        };
-        self.record(client, request, decisions).await
+        self.record(client, request).await
     }
-
-    async fn remove_bucket(&self, request: Once<RemoveBucket>, client: &Caller) -> Result<(), Refusal> {
-        // Only the event needs the name. The command decides whether the request is refused.
-        let bucket = request.request.bucket;
-        let shown = self.read(client, move |access| access.show_bucket(&ShowBucket { bucket })).await;
-        let place = shown.map_or(EventPlace { inode: bucket, name: None }, |shown| place_of(&shown.info));
-        self.record(client, request, |by, ()| vec![Decision::BucketRemoved { by, place }]).await
-    }
-
-    async fn change_bucket(&self, request: Once<ChangeBucket>, client: &Caller) -> Result<ChangedGrants, Refusal> {
-        let decisions = |by: String, changes: &ChangedGrants| {
-            let changed = changes.iter().filter(|(_, change)| change.before != change.after).cloned();
-            changed.map(|(principal, change)| Decision::GrantChanged { by: by.clone(), principal, change }).collect()
-        };
-        self.record(client, request, decisions).await
-    }
-}
-
-fn place_of(bucket: &BucketInfo) -> EventPlace {
-    EventPlace::new(bucket.directory, bucket.name.as_str().as_bytes())
 }

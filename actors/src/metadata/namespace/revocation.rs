@@ -4,7 +4,7 @@ use super::NamespaceArguments;
 use dfs_core::id::{KeyId, NodeId};
 use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Decision, Once, RevokeKey, Revoked};
+use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
 impl NamespaceArguments {
     /// Revokes a key. `sender` is the key of the client.
@@ -15,9 +15,7 @@ impl NamespaceArguments {
         sender: KeyId,
     ) -> Result<bool, Refusal> {
         let key = request.request.key;
-        let decisions =
-            move |by, is_new: &bool| is_new.then_some(Decision::KeyRevoked { by, key }).into_iter().collect();
-        self.record(client, request.key.of(CheckedRevokeKey { key, sender }), decisions).await
+        self.record(client, request.key.of(CheckedRevokeKey { key, sender })).await
     }
 
     /// Removes a metadata node, and bars its number. The entry comes first: it has no effect while the node is a member,

@@ -6,7 +6,7 @@ use dfs_core::id::{NodeName, Role};
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{Decision, DescribeNode, Once, RaiseLevel, TakeSnapshot};
+use dfs_core::wire::metadata::{DescribeNode, Once, RaiseLevel, TakeSnapshot};
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -27,11 +27,7 @@ impl NamespaceArguments {
         if level > self.raft.look_up(|view| meta::format_level(view)).await? {
             try_join_all(self.raft.state().members.into_iter().map(|member| self.check_member(member, level))).await?;
         }
-        let is_raised = self.raft.write_for(client, request).await?;
-        if is_raised {
-            self.events.add(Decision::LevelRaised { by: client.to_string(), level });
-        }
-        Ok(is_raised)
+        self.record(client, request).await
     }
 
     /// Checks that a metadata node responds, and that its build supports `level`.

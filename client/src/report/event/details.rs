@@ -317,6 +317,19 @@ pub enum EventDetails {
         /// The number of buckets.
         buckets: u32,
     },
+    /// Deleted files were purged. The kind is `purge`.
+    Purged {
+        /// The name of the user who has purged them.
+        by: String,
+        /// Their name, or the start of their names; absent if you may not list it.
+        name: Option<String>,
+        /// True if `name` is the start of their names.
+        prefix: bool,
+        /// Number of files and versions.
+        files: u64,
+        /// Their total size.
+        bytes: u64,
+    },
 }
 
 /// A setting with its new value.
@@ -416,6 +429,13 @@ impl From<&Decision> for EventDetails {
             Decision::AccessKeyRevoked { by, id, user } => {
                 EventDetails::AccessKeyRevoked { by, access_key_id: id.to_string(), user }
             }
+            Decision::Purged { by, place, is_prefix, files, bytes } => EventDetails::Purged {
+                by,
+                name: place.name.map(|name| name.to_string()),
+                prefix: is_prefix,
+                files,
+                bytes,
+            },
             Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
             Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },
             Decision::BucketCreated { by, place, owner } => {

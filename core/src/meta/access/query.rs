@@ -1,6 +1,7 @@
 //! Answers the queries of a caller about single files, and about the cluster.
 
 use super::{Access, Permit};
+use crate::format::FormatLevel;
 use crate::id::{GroupIndex, InodeId, NodeId, Revision};
 use crate::limit::CHUNKS_PER_GROUP;
 use crate::location::Domains;
@@ -128,9 +129,9 @@ impl Access<'_> {
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].
-    pub fn events(&self, first: u64) -> Result<Vec<(u64, Event)>, MetadataError> {
+    pub fn events(&self, first: u64, level: FormatLevel) -> Result<Vec<(u64, Event)>, MetadataError> {
         self.require_observer()?;
-        let mut events = event::events(self.view, first)?;
+        let mut events = event::events(self.view, first, level)?;
         for place in events.iter_mut().filter_map(|(_, event)| event.decision.place_mut()) {
             // The inode may have moved since, and its name may belong to another one.
             let then = self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;

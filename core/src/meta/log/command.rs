@@ -219,6 +219,9 @@ impl Command {
             Command::ChangeSettings(ChangeSettings { changes }) => {
                 changes.iter().map(|change| change.key.setting().level).max().unwrap_or_default()
             }
+            Command::RecordEvents(RecordEvents { events }) => {
+                events.iter().map(|event| event.decision.level()).max().unwrap_or_default()
+            }
             _ => self.level_of_row(),
         }
     }

@@ -3,11 +3,11 @@
 use super::command::{Command, Outcome, Proposal};
 use crate::checksum::Digest;
 use crate::encoding;
-use crate::format::FormatLevel;
+use crate::format::{Added, Behaviour, FormatLevel};
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
-use crate::meta::cluster::{history, request};
+use crate::meta::cluster::{event, history, request};
 use crate::meta::commit::upload::CreateUpload;
 use crate::meta::inode::quota;
 use crate::meta::record::{Caller, RequestRecord};
@@ -35,18 +35,22 @@ pub struct Entry {
     pub request: Option<RequestKey>,
     /// The command that changes the state.
     pub command: Command,
+    /// The time by the clock of the leader's machine. It is absent below the second format level.
+    pub wall_time: Added<2, Option<WallTime>>,
 }
 
 impl Entry {
     /// Creates an entry.
     pub fn new(time: ClusterTime, leadership: LeadershipId, caller: Caller, proposal: impl Into<Proposal>) -> Entry {
         let Proposal { request, command } = proposal.into();
-        Entry { time, leadership, caller, request, command }
+        Entry { time, leadership, caller, request, command, wall_time: Added::default() }
     }
 
-    /// Replaces the time of the client by `now`, that of the leader, if it is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`] later.
-    /// A ctime never falls, so one wrong clock would otherwise spoil it for good.
-    pub fn limit_time(&mut self, now: WallTime) {
+    /// Gives the entry the time `now` of the leader's machine, if a cluster at `level` keeps it. That time also replaces the time
+    /// of the client, if this is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`] later. A ctime never falls, so one wrong clock would
+    /// otherwise spoil it for good.
+    pub fn set_wall_time(&mut self, now: WallTime, level: FormatLevel) {
+        *self.wall_time = level.has(Behaviour::EventsInApply).then_some(now);
         let latest = FileTime::from(WallTime(now.0.saturating_add(CLIENT_CLOCK_AHEAD_MAX_MS)));
         if let Some(key) = self.request.as_mut().filter(|key| key.time > latest) {
             key.time = now.into();
@@ -61,12 +65,19 @@ impl Entry {
         if encoding::size(self) <= COMMAND_BYTES_MAX { Ok(()) } else { Err(Refusal::TooLarge) }
     }
 
-    /// Checks that a cluster at `level` has the command and its kind of caller. The leader calls this before it proposes the entry.
+    /// Returns the lowest format level whose builds can decode the entry.
+    #[must_use]
+    pub fn level(&self) -> FormatLevel {
+        let of_time = self.wall_time.map(|_| Behaviour::EventsInApply.level());
+        self.command.level().max(self.caller.level()).max(of_time.unwrap_or_default())
+    }
+
+    /// Checks that a cluster at `level` has all parts of the entry. The leader calls this before it proposes the entry.
     ///
     /// # Errors
     /// [`Refusal::LevelTooLow`].
     pub fn check_level(&self, level: FormatLevel) -> Result<(), Refusal> {
-        let needed = self.command.level().max(self.caller.level());
+        let needed = self.level();
         if needed <= level { Ok(()) } else { Err(Refusal::LevelTooLow { needed, level }) }
     }
 
@@ -100,7 +111,14 @@ impl Entry {
         // A retry gets its result without this check: the change was allowed when it was made.
         let run = |tx: &mut Transaction<'_>| -> Result<Outcome, MetadataError> {
             let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
-            Ok(self.command.run(tx)?.conceal(permit))
+            // An entry from before the upgrade has no time, and its leader writes the events.
+            let time = self.wall_time.filter(|_| tx.has(Behaviour::EventsInApply));
+            let events = time.map(|_| self.command.pending_events(&tx.state, &self.caller)).transpose()?.flatten();
+            let outcome = self.command.run(tx)?;
+            if let Some((at, events)) = time.zip(events) {
+                events.decisions(&outcome).into_iter().try_for_each(|decision| event::add(tx, at, decision))?;
+            }
+            Ok(outcome.conceal(permit))
         };
         let outcome = match self.request {
             Some(key) => {

@@ -278,8 +278,8 @@ fn an_observer_sees_a_name_only_with_list() {
     machine.apply(RecordEvents { events: vec![Event { at: START, decision }] }).unwrap();
     let seen = |machine: &Machine, user| {
         let request = CountCopies { without: None, after: None };
-        let (events, counted) =
-            machine.ask(user, |it| Ok((it.events(0)?, it.count_copies(request, &BTreeMap::new())?)))?;
+        let (events, counted) = machine
+            .ask(user, |it| Ok((it.events(0, FormatLevel::NEWEST)?, it.count_copies(request, &BTreeMap::new())?)))?;
         Ok([events[0].1.decision.clone().place_mut().unwrap().to_string(), counted.files[0].name.to_string()])
     };
     assert_eq!(seen(&machine, "alice"), Err(Refusal::NotObserver { user: "alice".into() }));

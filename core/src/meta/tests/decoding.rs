@@ -2,6 +2,7 @@
 
 use super::super::record::{EntryTarget, GroupRecord, InodePlace, InodeRecord, Link, PlacedNode};
 use super::*;
+use crate::encoding::{decode_at, encode_at};
 use crate::repair::{GroupScan, ScanRange};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -164,7 +165,7 @@ fn a_record_of_another_version_is_damaged() {
 #[test]
 fn entries_and_outcomes_decode_to_what_was_encoded() {
     for entry in full_machine().log {
-        assert_eq!(wire::decode::<Entry>(&wire::encode(&entry)), Ok(entry));
+        assert_eq!(decode_at(entry.level(), &encode_at(entry.level(), &entry).0), Ok(entry));
     }
     let outcome = Outcome::RegisterNode(Incarnation(3));
     assert_eq!(wire::decode::<Outcome>(&wire::encode(&outcome)), Ok(outcome));

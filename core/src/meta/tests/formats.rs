@@ -9,7 +9,7 @@ use crate::location::Location;
 use crate::meta::record::{NodeCopies, Resource, SecretRecord};
 use crate::meta::state::tables;
 use crate::meta::table::{Key, Queue, Record, Table};
-use crate::meta::{Command, Entry, Outcome};
+use crate::meta::{Caller, Command, Entry, Outcome};
 use crate::refusal::Refusal;
 use crate::repair::{GroupId, RecordedNeed};
 use crate::settings::{CLUSTER_SETTINGS, ClusterSettings};
@@ -82,7 +82,7 @@ fn add_commands(catalog: &mut Catalog) {
         catalog.leave_out(format!("Outcome::{}", row.split(' ').next().unwrap()));
     }
     catalog.message::<Entry>("entry");
-    require_no_field_above::<Entry>(FormatLevel::FIRST, "add a command instead");
+    require_no_field_above::<(Caller, Command)>(FormatLevel::FIRST, "add a command instead");
     catalog.messages::<Outcome>("result");
     for sample in catalog.variants::<Command>() {
         catalog.encoded(format!("command of level {}", sample.value.level()), &sample, &encode(&sample.value));

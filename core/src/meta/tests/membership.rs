@@ -132,9 +132,9 @@ fn only_the_newest_events_are_kept() {
     for _ in 0..=crate::limit::EVENTS_KEPT_MAX / 100 {
         machine.apply(RecordEvents { events: vec![event.clone(); 100] }).unwrap();
     }
-    assert_eq!(events(&machine.state, 0).unwrap()[0], (100, event));
+    assert_eq!(events(&machine.state, 0, FormatLevel::NEWEST).unwrap()[0], (100, event));
     assert!(EVENTS.referred(&machine.state, 99).is_err());
-    assert_eq!(events(&machine.state, u64::MAX).unwrap(), []);
+    assert_eq!(events(&machine.state, u64::MAX, FormatLevel::NEWEST).unwrap(), []);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn a_recovery_is_an_event() {
     let mut machine = Machine::with_nodes(3);
     machine.upload("file", 1);
     recover(&mut machine, 1_800_000_000);
-    let (_, event) = events(&machine.state, 0).unwrap().pop().unwrap();
+    let (_, event) = events(&machine.state, 0, FormatLevel::NEWEST).unwrap().pop().unwrap();
     assert_eq!(event.at, WallTime(1_800_000_000_000));
     assert!(matches!(event.decision, Decision::MetadataRecovered { files: 1, .. }), "{event:?}");
 }

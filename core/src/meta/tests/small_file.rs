@@ -55,7 +55,7 @@ fn one_entry_gives_the_same_state_as_a_whole_upload() {
         let mut counters = counters(&machine.state).unwrap();
         counters.next_blob.0 += 1;
         counters.reserved[0].ids = blob..counters.next_blob;
-        machine.state.pairs.insert(COUNTERS.encode(&()), Record::to_bytes(&counters));
+        machine.state.pairs.insert(COUNTERS.encode(&()), counters.to_bytes(FormatLevel::NEWEST));
         assert_eq!(machine.apply(request_key(request, 0).of(command)).unwrap(), expected);
         usual.state.pairs.remove(&COUNTERS.encode(&())[..]);
         let mut pairs = machine.state.pairs.clone();

@@ -90,7 +90,7 @@ fn a_time_far_ahead_of_the_leaders_is_replaced() {
         let key = RequestKey { time: file_time(sent), ..machine.key(1) };
         let mut entry = machine.entry(key.of(whole("a", Expect::Absent, 0)));
         let digest = entry.request_digest();
-        entry.limit_time(WallTime(START.0 + 1000));
+        entry.set_wall_time(WallTime(START.0 + 1000), FormatLevel::NEWEST);
         assert_eq!(entry.request_digest(), digest, "it is the same request");
         machine.execute(entry).unwrap();
         assert_eq!(machine.stat("a").unwrap().changed, file_time(stored));

@@ -1,0 +1,224 @@
+//! Says for each command which events it causes.
+//!
+//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), they are written with the change itself, so no
+//! failure can separate the two. At a lower level the leader adds the same events afterwards.
+
+use super::command::{Command, Outcome, Proposal};
+use crate::id::InodeId;
+use crate::meta::access;
+use crate::meta::cluster::host::Enrolment;
+use crate::meta::record::Caller;
+use crate::meta::state::BUCKETS;
+use crate::meta::table::{MetadataError, StateReader};
+use crate::model::{AccessKeyInfo, BucketInfo, ChangedReplication, Decision, EventPlace, Purged, Signer};
+use crate::settings::CLUSTER_SETTINGS;
+
+/// A command that may cause events, with what they need from the state before it.
+#[derive(Clone, Debug)]
+pub struct PendingEvents {
+    command: Command,
+    /// The name of the caller, or that of the user of its access key.
+    by: String,
+    /// The bucket that the command removes.
+    bucket: Option<BucketInfo>,
+}
+
+impl Proposal {
+    /// Prepares the events of the command. Returns `None` if it never has any.
+    ///
+    /// # Errors
+    /// The state cannot be read, or the caller's access key does not exist.
+    pub fn pending_events(
+        &self,
+        before: &dyn StateReader,
+        caller: &Caller,
+    ) -> Result<Option<PendingEvents>, MetadataError> {
+        self.command.pending_events(before, caller)
+    }
+}
+
+impl Command {
+    pub(super) fn pending_events(
+        &self,
+        before: &dyn StateReader,
+        caller: &Caller,
+    ) -> Result<Option<PendingEvents>, MetadataError> {
+        if !self.has_events(caller) {
+            return Ok(None);
+        }
+        let by = match caller {
+            Caller::Signed { signer: Signer::Key(..), .. } => access::user_of(before, caller)?,
+            _ => caller.to_string(),
+        };
+        let bucket = match self {
+            Command::RemoveBucket(remove) => BUCKETS.get(before, remove.bucket)?,
+            _ => None,
+        };
+        Ok(Some(PendingEvents { command: self.clone(), by, bucket }))
+    }
+
+    /// Returns true if [`PendingEvents::decisions`] describes the command.
+    fn has_events(&self, caller: &Caller) -> bool {
+        match self {
+            Command::AddUser(_)
+            | Command::RemoveUser(_)
+            | Command::SetMembership(_)
+            | Command::ChangeGrant(_)
+            | Command::SetQuota(_)
+            | Command::SetReplication(_)
+            | Command::Purge(_)
+            | Command::AddAccessKey(_)
+            | Command::RevokeAccessKey(_)
+            | Command::ImportKeySecret(_)
+            | Command::SetBucketLimit(_)
+            | Command::CreateBucket(_)
+            | Command::RemoveBucket(_)
+            | Command::ChangeBucket(_)
+            | Command::CheckedRevokeKey(_)
+            | Command::AddInvitation(_)
+            | Command::RevokeInvitation(_)
+            | Command::Enrol(_)
+            | Command::RecordHolder(_)
+            | Command::RemoveHost(_)
+            | Command::SetIssuer(_)
+            | Command::RevokeIssuers(_)
+            | Command::ChangeSettings(_)
+            | Command::RaiseLevel(_) => true,
+            // The leader reports its own reasons for a drain.
+            Command::SetNodeMode(_) => *caller != Caller::Cluster,
+            Command::Initialise(_)
+            | Command::Tick(_)
+            | Command::RegisterNode(_)
+            | Command::CreateUpload(_)
+            | Command::PlaceGroup(_)
+            | Command::CheckedCommit(_)
+            | Command::DeleteFile(_)
+            | Command::RecordCopies(_)
+            | Command::TakeOverUpload(_)
+            | Command::MoveName(_)
+            | Command::ExchangeNames(_)
+            | Command::RecordReceipts(_)
+            | Command::MakeDirectory(_)
+            | Command::RemoveDirectory(_)
+            | Command::MakeLink(_)
+            | Command::ReclaimSpace(_)
+            | Command::UncountCopies(_)
+            | Command::DeleteFiles(_)
+            | Command::ReserveIds(_)
+            | Command::ReserveInodes(_)
+            | Command::ConfirmPosition(_)
+            | Command::DiscardChunks(_)
+            | Command::RecordRequest(_)
+            | Command::RecordRevocations(_)
+            | Command::RecordEvents(_)
+            | Command::SetAttributes(_)
+            | Command::OpenSession(_)
+            | Command::EndSession(_)
+            | Command::SetClaim(_)
+            | Command::AbortUpload(_)
+            | Command::TakeClaims(_)
+            | Command::PutDirectory(_)
+            | Command::DeleteObjects(_)
+            | Command::ChangeObject(_)
+            | Command::CreateMultipart(_)
+            | Command::CompleteMultipart(_)
+            | Command::AbortMultipart(_)
+            | Command::ExpireObjects(_)
+            | Command::SetNote(_) => false,
+        }
+    }
+}
+
+impl PendingEvents {
+    /// Returns the events of the command, which has succeeded with this result. A command that has changed nothing has none.
+    #[must_use]
+    pub fn decisions(self, outcome: &Outcome) -> Vec<Decision> {
+        let PendingEvents { command, by, bucket } = self;
+        let place_of = |bucket: &BucketInfo| EventPlace::new(bucket.directory, bucket.name.as_str().as_bytes());
+        let only_if = |has_changed: bool, decision| Vec::from_iter(has_changed.then_some(decision));
+        match (command, outcome.clone()) {
+            (Command::AddUser(add), Outcome::AddUser(place)) => {
+                vec![Decision::UserAdded { by, user: add.name, home: place.zip(add.home.map(|home| home.quota)) }]
+            }
+            (Command::RemoveUser(remove), _) => vec![Decision::UserRemoved { by, user: remove.name }],
+            (Command::SetMembership(set), Outcome::SetMembership(users)) => {
+                let is_member = set.is_member;
+                let decision =
+                    |user| Decision::MembershipSet { by: by.clone(), user, group: set.group.clone(), is_member };
+                users.into_iter().map(decision).collect()
+            }
+            (Command::ChangeGrant(grant), Outcome::ChangeGrant(change)) => only_if(
+                change.before != change.after,
+                Decision::GrantChanged { by, principal: grant.principal, change },
+            ),
+            (_, Outcome::SetQuota(change)) => {
+                only_if(change.before != change.after, Decision::QuotaChanged { by, change })
+            }
+            (_, Outcome::SetReplication(ChangedReplication { place, before, after })) => {
+                only_if(before != after.copies, Decision::RedundancySet { by, place, copies: after.copies, others: 0 })
+            }
+            (Command::Purge(purge), Outcome::Purge(Purged { files, bytes, .. })) => {
+                let place = EventPlace::new(InodeId::ROOT, &purge.prefix);
+                only_if(files > 0, Decision::Purged { by, place, is_prefix: !purge.whole_name, files, bytes })
+            }
+            (_, Outcome::AddAccessKey(AccessKeyInfo { id, user, is_imported, .. })) => {
+                vec![Decision::AccessKeyCreated { by, id, user, is_imported }]
+            }
+            (_, Outcome::RevokeAccessKey(AccessKeyInfo { id, user, .. })) => {
+                vec![Decision::AccessKeyRevoked { by, id, user }]
+            }
+            (Command::ImportKeySecret(_), _) => vec![Decision::KeySecretImported { by }],
+            (Command::SetBucketLimit(set), _) => {
+                vec![Decision::BucketLimitSet { by, user: set.user, buckets: set.buckets }]
+            }
+            (_, Outcome::CreateBucket(created)) => {
+                vec![Decision::BucketCreated { by, place: place_of(&created), owner: created.owner }]
+            }
+            (Command::RemoveBucket(_), _) => {
+                Vec::from_iter(bucket.map(|it| Decision::BucketRemoved { by, place: place_of(&it) }))
+            }
+            (_, Outcome::ChangeBucket(changes)) => {
+                let changed = changes.into_iter().filter(|(_, change)| change.before != change.after);
+                changed
+                    .map(|(principal, change)| Decision::GrantChanged { by: by.clone(), principal, change })
+                    .collect()
+            }
+            (Command::CheckedRevokeKey(revoke), Outcome::CheckedRevokeKey(is_new)) => {
+                only_if(is_new, Decision::KeyRevoked { by, key: revoke.key })
+            }
+            (Command::AddInvitation(add), Outcome::AddInvitation(is_new)) => only_if(
+                is_new,
+                Decision::Invited { by, invitation: add.info.key, role: add.info.role, uses: add.info.uses },
+            ),
+            (Command::RevokeInvitation(revoke), Outcome::RevokeInvitation(is_new)) => {
+                only_if(is_new, Decision::InvitationRevoked { by, invitation: revoke.key })
+            }
+            (Command::Enrol(enrol), Outcome::Enrol(Enrolment { holders, is_new })) => {
+                // A host adds disks with its own key.
+                let invitation = Some(enrol.sender).filter(|sender| *sender != enrol.holder);
+                let (holder, nodes) = (holders[0].clone(), holders.len() as u32 - 1);
+                only_if(is_new, Decision::Joined { holder, key: enrol.holder, nodes, invitation })
+            }
+            (Command::RecordHolder(record), _) => {
+                vec![Decision::Joined { holder: record.holder, key: record.key, nodes: 0, invitation: None }]
+            }
+            (Command::RemoveHost(remove), _) => vec![Decision::HostRemoved { by, host: remove.name }],
+            (Command::SetIssuer(set), _) => vec![Decision::IssuerSet { by, key: set.id }],
+            (_, Outcome::RevokeIssuers(keys)) => {
+                keys.into_iter().map(|key| Decision::KeyRevoked { by: by.clone(), key }).collect()
+            }
+            (Command::ChangeSettings(set), _) => {
+                // A repeated request succeeds without being checked again, so its list can have any length.
+                vec![Decision::SettingsChanged {
+                    by,
+                    changes: set.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect(),
+                }]
+            }
+            (Command::SetNodeMode(set), _) => vec![Decision::ModeSet { by, node: set.node, mode: set.mode }],
+            (Command::RaiseLevel(raise), Outcome::RaiseLevel(is_raised)) => {
+                only_if(is_raised, Decision::LevelRaised { by, level: raise.level })
+            }
+            (command, _) => unreachable!("`{command}` has events, and nothing describes them"),
+        }
+    }
+}

@@ -29,6 +29,7 @@ mod own_member;
 mod participation;
 mod pending_write;
 mod reader;
+mod rebuild;
 mod recovery;
 mod runtime;
 mod serve;

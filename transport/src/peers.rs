@@ -19,6 +19,7 @@ use crate::endpoint::Shared;
 use crate::exchange::{CallError, Exchange, TransferLimits, WaitLimits};
 use crate::frame::{self, RequestHeader};
 use crate::lock::Mutex;
+use dfs_core::build::Build;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::wire::Request;
 use serde::{Deserialize, Serialize};
@@ -87,6 +88,12 @@ pub struct Peers {
 impl Peers {
     pub(crate) fn new(shared: Arc<Shared>) -> Peers {
         Peers { shared, slots: Arc::default() }
+    }
+
+    /// Returns the build of this program, as its peers see it.
+    #[must_use]
+    pub fn build(&self) -> Build {
+        self.shared.hello(ConnectionClass::Control).build
     }
 
     /// Returns the present IP addresses of these hosts, without duplicates. Leaves out host names that cannot be

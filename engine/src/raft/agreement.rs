@@ -1,5 +1,5 @@
 //! Notices metadata nodes whose states differ, although they have applied the same log entries. This can only happen
-//! because of a bug or a defective machine, and such a node must not be trusted any more.
+//! because of a bug or a defective machine, and such a node must not be trusted until [`rebuild`](super::rebuild) has replaced its state.
 //!
 //! Each node computes a digest of the changes that all entries have made so far, and remembers its value after every
 //! [`CHECKPOINT_ENTRIES`] entries. The nodes compare these values when they introduce themselves to each other.
@@ -69,20 +69,34 @@ impl KnownDigests {
     pub(super) fn outliers(&self, voters: usize) -> BTreeSet<NodeId> {
         outliers(&self.0.lock(), voters)
     }
+
+    /// Returns true if two nodes differ, and no majority shows which of them is wrong.
+    pub(super) fn is_undecided(&self, voters: usize) -> bool {
+        let known = self.0.lock();
+        let outliers = outliers(&known, voters);
+        let trusted = || known.iter().filter(|(node, _)| !outliers.contains(node)).map(|(_, checkpoints)| checkpoints);
+        trusted()
+            .flatten()
+            .any(|(index, digest)| trusted().any(|other| other.get(index).is_some_and(|other| other != digest)))
+    }
+
+    /// Forgets the digests of a node whose state was replaced.
+    pub(super) fn forget(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
 }
 
-/// Returns the nodes that have another digest than a majority of the voters, at the latest entry where a majority agrees.
-/// Without a majority, nobody knows which nodes are right, and the result is empty.
+/// Returns the nodes that have another digest than a majority of the voters at some entry. Without a majority, nobody knows which
+/// nodes are right, and the result is empty.
 fn outliers(known: &BTreeMap<NodeId, Checkpoints>, voters: usize) -> BTreeSet<NodeId> {
-    let at = |index: u64| known.iter().filter_map(move |(node, known)| Some((*node, *known.get(&index)?)));
-    let agreed = |index: u64| {
-        let holders = |digest: u64| at(index).filter(|(_, other)| *other == digest).count();
-        at(index).map(|(_, digest)| digest).find(|digest| holders(*digest) * 2 > voters)
+    let holders = |index: &u64, digest: &u64| known.values().filter(|other| other.get(index) == Some(digest)).count();
+    let is_outvoted = |(index, own): (&u64, &u64)| {
+        known
+            .values()
+            .filter_map(|other| other.get(index))
+            .any(|other| other != own && holders(index, other) * 2 > voters)
     };
-    let indexes: BTreeSet<u64> = known.values().flat_map(|checkpoints| checkpoints.keys().copied()).collect();
-    let latest = indexes.into_iter().rev().find_map(|index| Some((index, agreed(index)?)));
-    let differing = latest.into_iter().flat_map(|(index, right)| at(index).filter(move |(_, digest)| *digest != right));
-    differing.map(|(node, _)| node).collect()
+    known.iter().filter(|(_, checkpoints)| checkpoints.iter().any(is_outvoted)).map(|(node, _)| *node).collect()
 }
 
 #[cfg(test)]
@@ -102,8 +116,8 @@ mod tests {
         assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
         assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
         assert_eq!(found(&[(1, &[(64, 7)]), (2, &[(64, 8)])]), [], "nobody knows which one is right");
+        assert_eq!(found(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), [3]);
         // A node that is behind is compared later.
-        assert_eq!(found(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), []);
         assert_eq!(found(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
     }
 

@@ -10,6 +10,7 @@
 use super::codec::LogIdForm;
 use super::own_member::OwnMember;
 use super::participation::Participation;
+use super::state_machine::StateMachine;
 use dfs_core::backoff::jitter;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Entropy;
@@ -142,6 +143,7 @@ impl Elections {
     pub(super) async fn run(
         self: Arc<Self>,
         OwnMember { id: member, raft, log }: OwnMember,
+        machine: StateMachine,
         mut participation: watch::Receiver<Participation>,
         lease: Duration,
     ) {
@@ -160,7 +162,7 @@ impl Elections {
                 self.heard_leader();
                 continue;
             }
-            if !votes {
+            if !votes || machine.has_diverged() {
                 self.voted();
                 continue;
             }

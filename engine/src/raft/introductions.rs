@@ -132,7 +132,9 @@ impl Introductions {
     async fn lacks_state(&self, own: &Introduction, other: &Introduction) -> bool {
         let Some((applied, theirs)) = own.state.zip(other.state) else { return false };
         let is_comparable = own.cluster.is_some() && own.cluster == other.cluster && applied.index >= theirs.index;
+        // With the same entries, another number of changes shows a diverged state, which the digests find.
         is_comparable
+            && !own.shares_log_with(other)
             && !applied.position.covers(theirs.position)
             && self.local.read_local(move |view| meta::has_position(view, theirs.position)).await == Ok(false)
     }
@@ -171,7 +173,8 @@ impl Introductions {
             self.full_disks.learn(other.member.node, other.nearly_full);
             let voters = self.local.voters();
             self.digests.learn(own.member.node, self.local.network.machine.checkpoints(), &voters);
-            self.digests.learn(other.member.node, other.digests.clone(), &voters);
+            let digests = if own.shares_log_with(other) { other.digests.clone() } else { Default::default() };
+            self.digests.learn(other.member.node, digests, &voters);
         }
     }
 

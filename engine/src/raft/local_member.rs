@@ -10,6 +10,7 @@ use super::member_view::{MemberView, SILENCE_MAX, votes};
 use super::network::RaftNetwork;
 use super::own_member::OwnMember;
 use super::participation::Participation;
+use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
 use super::types::{Member, MemberId, TypeConfig};
@@ -50,6 +51,8 @@ pub(super) struct LocalMember {
     disk: Arc<dyn Disk>,
     entropy: Entropy,
     tasks: Mutex<Option<[OwnedTask<()>; 2]>>,
+    /// Held while openraft is stopped to replace the log or the state.
+    replacing: tokio::sync::Mutex<()>,
 }
 
 impl LocalMember {
@@ -79,6 +82,7 @@ impl LocalMember {
             disk,
             entropy,
             tasks: Mutex::default(),
+            replacing: tokio::sync::Mutex::default(),
         };
         local.watch(own);
         Ok(local)
@@ -91,7 +95,12 @@ impl LocalMember {
             (self.network.machine.clone(), self.clock.clone(), self.participation.subscribe());
         let (metrics, server) = (own.raft.metrics(), own.raft.server_metrics());
         let watching = watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
-        let electing = self.elections.clone().run(own, participation, Duration::from_millis(LEASE_MS));
+        let electing = self.elections.clone().run(
+            own,
+            self.network.machine.clone(),
+            participation,
+            Duration::from_millis(LEASE_MS),
+        );
         let tasks = [self.network.scope.spawn(watching).owned(), self.network.scope.spawn(electing).owned()];
         *self.tasks.lock() = Some(tasks);
     }
@@ -259,8 +268,8 @@ impl LocalMember {
         }
     }
 
-    /// Sets the log aside, and continues as a new member. The state stays.
-    pub(super) async fn replace_log(&self) -> Result<(), RaftOpenError> {
+    /// Stops openraft, and waits until it has closed the log.
+    async fn stop_raft(&self) -> OwnMember {
         let old = self.own();
         self.stop_watching();
         // This fails only if Raft has already stopped.
@@ -268,6 +277,25 @@ impl LocalMember {
         while !old.log.is_complete() {
             sleep(RELEASE_POLL).await;
         }
+        old
+    }
+
+    /// Replaces the state by a snapshot of an entry that is applied here, and applies the log again from there. The member stays the
+    /// same. Keeps the state if the log may be purged beyond that entry.
+    pub(super) async fn replace_state(&self, snapshot: SnapshotFile) -> Result<(), RaftOpenError> {
+        let (_replacing, machine) = (self.replacing.lock().await, &self.network.machine);
+        let old = self.stop_raft().await;
+        machine.go_back_to(snapshot).await.map_err(RaftOpenError::Storage)?;
+        let (applied, _) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
+        let log = LogStore::open(&self.network.scope, old.id.node, self.disk.clone(), old.id.log, applied).await?;
+        self.watch(OwnMember::start(self.config.clone(), self.network.clone(), log).await?);
+        Ok(())
+    }
+
+    /// Sets the log aside, and continues as a new member. The state stays.
+    pub(super) async fn replace_log(&self) -> Result<(), RaftOpenError> {
+        let _replacing = self.replacing.lock().await;
+        let old = self.stop_raft().await;
         let (applied, _) = self.network.machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
         let (disk, number) = (self.disk.clone(), self.entropy.number());
         let log = LogStore::replace(&self.network.scope, old.id.node, disk, number, applied).await?;

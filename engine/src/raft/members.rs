@@ -16,6 +16,7 @@ use super::local_member::{LocalMember, refusal};
 use super::member_faults::MemberStalls;
 use super::member_view::{CHECK_INTERVAL, MemberView, SILENCE_MAX};
 use super::participation::Participation;
+use super::rebuild::StateRebuilder;
 use super::state::MemberProgress;
 use super::types::{Member, MemberId};
 use super::wire::Introduction;
@@ -91,10 +92,12 @@ impl MemberKeeper {
     }
 
     /// Updates the list of members while this node leads. Sends this node's address to the other metadata nodes while
-    /// it receives nothing from a leader. Watches this node's log, disk and snapshot. A member of a cluster with other
+    /// it receives nothing from a leader. Watches this node's log, state, disk and snapshot. A member of a cluster with other
     /// nodes takes no part in Raft without this call. Never returns.
     pub(super) async fn watch_members(&self) {
-        tokio::join!(biased; self.update_members(), self.watch_own_member(), self.local.network.machine.watch_snapshot());
+        let rebuilder = StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
+        let machine = &self.local.network.machine;
+        tokio::join!(biased; self.update_members(), self.watch_own_member(), machine.watch_snapshot(), Box::pin(rebuilder.run()));
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.

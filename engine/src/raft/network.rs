@@ -14,7 +14,7 @@ use super::types::{Member, MemberId, TypeConfig, Vote};
 use super::wire::{Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership};
 use dfs_core::id::Role;
 use dfs_core::wire::Request;
-use dfs_transport::exchange::CallError;
+use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use dfs_transport::world::Scope;
@@ -59,6 +59,28 @@ impl RaftNetwork {
     fn client(&self, target: MemberId, member: &Member, heartbeat: bool) -> MemberClient {
         let to = Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
         MemberClient { network: self.clone(), to, member: target, heartbeat }
+    }
+
+    /// Sends the bytes of a snapshot file, and ends the sending direction.
+    pub(super) async fn send_file(
+        &self,
+        snapshot: &SnapshotFile,
+        exchange: &mut Exchange,
+    ) -> Result<(), StreamingError<TypeConfig>> {
+        let failed = |error| StreamingError::from(rpc_error(&error));
+        let mut offset = 0;
+        while offset < snapshot.length {
+            let source = snapshot.clone();
+            let reading = self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
+            let chunk = reading.await.map_err(io::Error::from).flatten().map_err(|error| {
+                self.machine.suspect_snapshot(&error);
+                StreamingError::Network(NetworkError::new(&error))
+            })?;
+            offset += chunk.len() as u64;
+            exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
+            exchange.send_payload(chunk.into()).await.map_err(failed)?;
+        }
+        exchange.finish().await.map_err(failed)
     }
 
     /// Returns the request that opens a stream of entries from the leader of `term` to a member.
@@ -123,19 +145,7 @@ impl MemberClient {
         self.find();
         let mut exchange =
             self.network.peers.open(&self.to, ConnectionClass::Bulk, &announce, deadline).await.map_err(failed)?;
-        let mut offset = 0;
-        while offset < snapshot.length {
-            let source = snapshot.clone();
-            let reading = self.network.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
-            let chunk = reading.await.map_err(io::Error::from).flatten().map_err(|error| {
-                self.network.machine.suspect_snapshot(&error);
-                StreamingError::Network(NetworkError::new(&error))
-            })?;
-            offset += chunk.len() as u64;
-            exchange.set_deadline(Instant::now() + SNAPSHOT_STEP);
-            exchange.send_payload(chunk.into()).await.map_err(failed)?;
-        }
-        exchange.finish().await.map_err(failed)?;
+        self.network.send_file(&snapshot, &mut exchange).await?;
         exchange.set_deadline(Instant::now() + answer_wait);
         let answer: super::wire::SnapshotAnswer = exchange.receive_message().await.map_err(failed)?;
         Ok(SnapshotResponse::new(answer.vote.into()))

@@ -14,8 +14,8 @@ use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
-    Append, AppendAnswer, AskPreVote, AskVote, InstallSnapshot, Introduce, ShowTerm, SnapshotAnswer, StreamAppends,
-    TransferLeadership, VoteAnswer,
+    Append, AppendAnswer, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot, Introduce, ShowTerm, SnapshotAnswer,
+    StreamAppends, TransferLeadership, VoteAnswer,
 };
 use dfs_core::id::{NodeId, Role};
 use dfs_core::refusal::Refusal;
@@ -108,6 +108,16 @@ impl RaftServer {
                     Err(refusal) => refuse(inbound.exchange, refusal).await,
                 }
             }
+            FetchSnapshot::METHOD => match inbound.decode().and_then(|fetch| self.snapshot_for(&fetch)) {
+                Ok(snapshot) => {
+                    let mut exchange = inbound.into_exchange();
+                    // After a failure, the other node asks again.
+                    if exchange.send_message(&snapshot.length).await.is_ok() {
+                        let _ = Box::pin(self.local.network.send_file(&snapshot, &mut exchange)).await;
+                    }
+                }
+                Err(refusal) => refuse(inbound.exchange, refusal).await,
+            },
             Introduce::METHOD => match inbound.decode::<Introduce>() {
                 Ok(Introduce(introduction)) if introduction.member.node == peer => {
                     let answer = self.introductions.answer_introduction(&introduction).await;
@@ -118,6 +128,14 @@ impl RaftServer {
             },
             _ => refuse(inbound.exchange, Refusal::UnknownMethod).await,
         }
+    }
+
+    /// Returns the snapshot of this leader if it is new enough. Otherwise, starts a new one.
+    fn snapshot_for(&self, fetch: &FetchSnapshot) -> Result<SnapshotFile, Refusal> {
+        self.local.check_leads(&self.local.state())?;
+        let machine = &self.local.network.machine;
+        let snapshot = machine.request_snapshot(fetch.index).then(|| machine.current_snapshot()).flatten();
+        snapshot.map(|(_, file)| file).ok_or(Refusal::Unavailable)
     }
 
     /// Returns a request with the member that serves it. `receiver` returns the member that the request is for.
@@ -185,6 +203,9 @@ impl RaftServer {
     }
 
     async fn take_leadership(&self, own: OwnMember, transfer: TransferLeadership) -> Result<(), Refusal> {
+        if self.local.network.machine.has_diverged() && transfer.to == own.id {
+            return Err(Refusal::Unavailable);
+        }
         match own.raft.handle_transfer_leader(transfer.into()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Refusal::Unavailable),
@@ -226,8 +247,7 @@ impl RaftServer {
         let turn = timeout(STEP_WAIT, self.incoming.turn.acquire()).await;
         let _turn = turn.ok().and_then(Result::ok).ok_or(Refusal::Overloaded)?;
         // Dropping this value removes the received file, whether the installation succeeds or not.
-        let incoming =
-            IncomingFile { machine: self.local.network.machine.clone(), path: self.local.network.machine.temporary() };
+        let incoming = IncomingFile::new(&self.local.network.machine);
         let file = tokio::select! {
             biased;
             _ = newest.wait_for(|newest| newest.number != number) => return Err(Refusal::Overloaded),
@@ -328,13 +348,17 @@ impl IncomingSnapshots {
 }
 
 /// The file of an incoming snapshot. Dropping this value removes the file. After a crash, the next start removes it.
-struct IncomingFile {
+pub(super) struct IncomingFile {
     machine: StateMachine,
     path: String,
 }
 
 impl IncomingFile {
-    async fn receive(&self, length: u64, exchange: &mut Exchange) -> Result<SnapshotFile, Refusal> {
+    pub(super) fn new(machine: &StateMachine) -> IncomingFile {
+        IncomingFile { machine: machine.clone(), path: machine.temporary() }
+    }
+
+    pub(super) async fn receive(&self, length: u64, exchange: &mut Exchange) -> Result<SnapshotFile, Refusal> {
         exchange.expect_payload(length);
         let mut offset = 0;
         while offset < length {

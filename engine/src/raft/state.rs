@@ -150,6 +150,9 @@ pub(super) async fn watch_raft(
         if !participation.borrow_and_update().is_usable() {
             (state.is_leader, state.leader) = (false, None);
         }
+        if state.is_leader && machine.has_diverged() {
+            (state.is_leader, state.leader) = (false, None);
+        }
         if state.leads() {
             // Starts the clock when the term begins, not with the first write.
             clock.read(state.term, state.cluster_time);

@@ -16,6 +16,7 @@
 //! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does so on every
 //! metadata node and after every restart. Such a failure is therefore reported differently from a disk failure.
 
+mod divergence;
 mod install;
 mod recovery;
 mod snapshot_check;
@@ -47,7 +48,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use snapshot_check::SnapshotRequests;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
@@ -111,6 +112,8 @@ struct Shared {
     requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
     checkpoints: Mutex<Checkpoints>,
+    /// True if the state differs from that of a majority of the metadata nodes.
+    has_diverged: AtomicBool,
     /// The number of the next temporary file.
     files: AtomicU64,
     summary: watch::Sender<StateSummary>,
@@ -254,7 +257,11 @@ impl StateMachine {
 
     /// Returns the latest digests to compare with those of other metadata nodes.
     pub(super) fn checkpoints(&self) -> Checkpoints {
-        self.0.checkpoints.lock().clone()
+        let mut checkpoints = self.0.checkpoints.lock().clone();
+        // A quiet cluster may not reach the next checkpoint for a long time.
+        let summary = self.0.summary.borrow();
+        checkpoints.extend(summary.applied.map(|applied| (applied, summary.digest)));
+        checkpoints
     }
 
     /// Returns the size of the current snapshot file, or 0 if there is none.
@@ -408,7 +415,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             None => (0, 0),
         };
         let since = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
-        if force || snapshot_is_due(since, snapshot_bytes) { Some(self.get_snapshot_builder().await) } else { None }
+        // A diverged state is replaced by a snapshot of the leader, which must not be older than this one.
+        if force || (snapshot_is_due(since, snapshot_bytes) && !self.has_diverged()) {
+            Some(self.get_snapshot_builder().await)
+        } else {
+            None
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -446,22 +458,28 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let building = scope.blocking(move || -> io::Result<_> {
             // openraft may purge the log up to the snapshot, so the state must be durable up to there.
             state.store.persist().map_err(io::Error::other)?;
-            let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
-            let path = machine.temporary();
-            let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
-            let write = || -> io::Result<SnapshotFile> {
-                let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
-                state_pages(view, |page| writer.page(page))?;
-                let file = writer.finish()?;
-                file.verify().map(|_| file)
-            };
-            // If the removal fails too, the next start removes the file.
-            let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
-            machine.keep_snapshot(&path, CurrentSnapshot { position, file })
+            let (path, snapshot) = write_snapshot(&machine, view)?;
+            machine.keep_snapshot(&path, snapshot)
         });
         let snapshot = building.await??;
         let (entry, bytes) = (snapshot.position.last.map(|last| last.index), snapshot.file.length);
         tracing::info!(entry, bytes, "took a metadata snapshot");
         Ok(snapshot.into_openraft())
     }
+}
+
+/// Writes a state to a temporary snapshot file, and reads it back. Returns the path of the file too. Blocks the thread.
+fn write_snapshot(machine: &StateMachine, view: Arc<dyn KeyValueView>) -> io::Result<(String, CurrentSnapshot)> {
+    let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
+    let path = machine.temporary();
+    let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;
+    let write = || -> io::Result<SnapshotFile> {
+        let mut writer = SnapshotWriter::create(&*machine.0.disk, &path, &position, secret)?;
+        state_pages(view, |page| writer.page(page))?;
+        let file = writer.finish()?;
+        file.verify().map(|_| file)
+    };
+    // If the removal fails too, the next start removes the file.
+    let file = write().inspect_err(|_| drop(machine.0.disk.remove(&path)))?;
+    Ok((path, CurrentSnapshot { position, file }))
 }

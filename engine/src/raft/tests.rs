@@ -12,12 +12,15 @@ use crate::chunk_store::tests::machine::Machine;
 use crate::disk::directory::DirectoryDisk;
 use crate::key_value::fjall::FjallStores;
 use crate::key_value::memory::MemoryStores;
+use dfs_core::build::Build;
 use dfs_core::id::{BootId, ClusterId, Incarnation, Role, StoreId};
 use dfs_core::meta::{self, LogCommand, RegisterNode, StateReader, Tick};
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::token::TokenSecret;
-use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::NodeDescription;
+use dfs_core::wire::{NodeAddress, Service};
+use dfs_formats::Catalog;
 use dfs_transport::authority::Authority;
 use dfs_transport::endpoint::{Dispatch, Endpoint, EndpointSettings, InboundRequest};
 use dfs_transport::exchange::CallError;
@@ -43,6 +46,8 @@ struct Cluster {
     authority: Authority,
     directories: BTreeMap<NodeId, (TempDir, MemoryStores)>,
     nodes: BTreeMap<NodeId, Node>,
+    /// The build of the nodes that start next.
+    build: Build,
 }
 
 struct Node {
@@ -52,15 +57,19 @@ struct Node {
     raft: RaftHandle,
 }
 
-/// Passes requests to Raft after Raft was opened.
+/// Passes requests to Raft after Raft was opened, and says which build the node runs.
 struct ToRaft {
     world: World,
     raft: Arc<OnceLock<RaftHandle>>,
+    build: Build,
 }
 
 impl Dispatch for ToRaft {
     fn dispatch(&self, inbound: InboundRequest) {
-        if let Some(raft) = self.raft.get().cloned() {
+        if inbound.service == Service::Node {
+            let description = NodeDescription { build: self.build, ..Catalog::default().sample().value };
+            self.world.scope.spawn(async move { drop(inbound.exchange.reply(&description).await) });
+        } else if let Some(raft) = self.raft.get().cloned() {
             self.world.scope.spawn(async move { raft.serve(inbound).await });
         }
     }
@@ -69,7 +78,8 @@ impl Dispatch for ToRaft {
 impl Cluster {
     async fn start(count: u64) -> Cluster {
         let authority = Authority::create(&World::production("authority")).unwrap();
-        let mut cluster = Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new() };
+        let mut cluster =
+            Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
         for id in 1..=count {
             cluster.directories.insert(NodeId(id), (tempfile::tempdir().unwrap(), MemoryStores::default()));
             cluster.start_node(NodeId(id), ([127, 0, 0, 1], 0).into()).await;
@@ -83,7 +93,8 @@ impl Cluster {
         let issued = self.authority.issue(role, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
         let identity =
             Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
-        Endpoint::bind(world, identity, EndpointSettings { listen, ..EndpointSettings::default() }).unwrap()
+        Endpoint::bind(world, identity, EndpointSettings { listen, build: self.build, ..EndpointSettings::default() })
+            .unwrap()
     }
 
     async fn start_node(&mut self, id: NodeId, listen: SocketAddr) {
@@ -91,7 +102,7 @@ impl Cluster {
         let endpoint = self.endpoint(&world, Role::Metadata, &id.to_string(), listen);
         let address = endpoint.local_address().unwrap();
         let raft = Arc::new(OnceLock::new());
-        endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone() }));
+        endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone(), build: self.build }));
         let (directory, stores) = &self.directories[&id];
         let others: Vec<SocketAddr> = self.nodes.values().map(|node| node.address).collect();
         let stores = Arc::new(stores.clone());
@@ -339,7 +350,7 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
 async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create(&World::production("authority")).unwrap();
-    let cluster = Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new() };
+    let cluster = Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
     let mut before = None;
     for round in 1..=3 {
         let world = World::production("metadata-1");

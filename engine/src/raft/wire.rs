@@ -101,6 +101,13 @@ pub(super) struct ShowTerm {
     pub to: MemberId,
 }
 
+/// Asks the leader for a snapshot that has the log entry with this index. The reply is its length, and its bytes follow. The leader
+/// refuses until it has written one.
+#[derive(Serialize, Deserialize)]
+pub(super) struct FetchSnapshot {
+    pub index: u64,
+}
+
 /// Tells a metadata node who the sender is, and asks the same.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Introduce(pub Introduction);
@@ -144,6 +151,12 @@ pub(super) struct AppliedPosition {
 }
 
 impl Introduction {
+    /// Returns true if both nodes follow one leader, and have last applied entries of one leadership. Their logs then agree.
+    pub(super) fn shares_log_with(&self, other: &Introduction) -> bool {
+        let leadership = |node: &Introduction| node.state.map(|applied| applied.position.leadership);
+        self.log.vote == other.log.vote && leadership(self) == leadership(other)
+    }
+
     /// Introduces a node that has no usable log yet.
     pub(super) fn without_log(node: NodeId, address: SocketAddr) -> Introduction {
         let member = MemberId { node, log: 0 };
@@ -180,6 +193,7 @@ dfs_core::requests! {
         6  transfer_leadership  TransferLeadership  => ()              [Metadata] Role;
         7  introduce            Introduce           => Introduction    [Metadata] Role;
         8  show_term            ShowTerm            => u64             [Metadata] Role;
+        9  fetch_snapshot       FetchSnapshot       => u64             [Metadata] Role;
     }
 }
 

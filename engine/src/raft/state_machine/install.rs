@@ -1,6 +1,6 @@
 //! Opens the metadata state and replaces it by a snapshot. Manages the files and key-value stores for both.
 
-use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, store};
+use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, divergence, store};
 use crate::directory_level::DirectoryLevel;
 use crate::disk::Disk;
 use crate::key_value::{KeyValueError, KeyValueStores};
@@ -74,7 +74,7 @@ impl StateMachine {
             let snapshot = current_snapshot(&*disk)?;
             let (state, summary) = store::open(&disk, &*stores, number, snapshot.as_ref())?;
             level.raise(summary.level)?;
-            let state = Some(Arc::new(state));
+            let (state, has_diverged) = (Some(Arc::new(state)), divergence::is_marked(&*disk)?.into());
             Ok(StateMachine(Arc::new(Shared {
                 scope,
                 lane: own_lane,
@@ -88,6 +88,7 @@ impl StateMachine {
                 replacing: Mutex::default(),
                 requests: Default::default(),
                 checkpoints: Mutex::default(),
+                has_diverged,
                 files: AtomicU64::new(0),
                 summary: watch::Sender::new(summary),
                 failure: Mutex::default(),
@@ -110,6 +111,9 @@ impl StateMachine {
     /// Replaces the metadata state by a snapshot. Runs on the thread that applies log entries.
     pub(super) fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         let old = self.current()?;
+        if self.has_diverged() {
+            self.keep_diverged(&old)?;
+        }
         let number = old.number + 1;
         let name = store_name(number);
         self.0.stores.remove(&name).map_err(io::Error::other)?;
@@ -128,6 +132,7 @@ impl StateMachine {
         // The digests of skipped entries are unknown.
         self.0.checkpoints.lock().clear();
         self.keep_snapshot(&path, CurrentSnapshot { position, file })?;
+        self.unmark_diverged()?;
         self.0.retired.lock().push(old);
         self.remove_retired().map_err(io::Error::other)?;
         tracing::info!(entry = applied, "installed a metadata snapshot of the leader");

@@ -52,7 +52,7 @@ impl StateMachine {
         members: Membership,
     ) -> io::Result<()> {
         let members = StoredMembership::new(Some(entry), members);
-        let state = self.current()?;
+        let (state, machine) = (self.current()?, self.clone());
         let changing = self.0.lane.run(move || -> io::Result<()> {
             let store = &*state.store;
             let begun = recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
@@ -64,7 +64,8 @@ impl StateMachine {
             while let Some(closed) = recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)? {
                 write(store, closed)?;
             }
-            Ok(())
+            // The operator has chosen this state, whatever the other members had.
+            machine.unmark_diverged()
         });
         changing.await??;
         let mut builder = self.clone().get_snapshot_builder().await;

@@ -1,33 +1,120 @@
-//! Tests that a metadata node whose state differs from that of the others is noticed.
+//! Tests that a metadata node whose state differs from that of the others is noticed, and gets the state of the leader.
 
 use super::*;
 use crate::key_value::{Batch, Durability, KeyValueStores};
+use crate::raft::snapshot::SnapshotFile;
+use dfs_core::build::Version;
 use dfs_core::meta::inspect::{StateRecord, record};
 
-#[tokio::test]
-async fn a_node_whose_state_differs_is_found() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.write(register(1)).await;
-    cluster.wait_for_equal_states().await;
-    let differing = *cluster.nodes.iter().find(|(_, node)| !node.raft.is_leader()).unwrap().0;
-    // The record of storage node 1 disappears from one state, so the next registration has another result there.
-    let rows = bytes(&cluster.nodes[&differing].raft);
-    let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
-    let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
-    let address = cluster.kill(differing).await;
-    let (directory, stores) = &cluster.directories[&differing];
-    let name = inspect::state_store(&DirectoryDisk::open(directory.path()).unwrap()).unwrap();
-    let mut lost = Batch::new();
-    lost.delete(key);
-    stores.open(&name).unwrap().commit(lost, Durability::Buffered).unwrap();
-    cluster.start_node(differing, address).await;
-    cluster.write(RegisterNode { boot: BootId(9), ..register(1) }).await;
-    for _ in 0..64 {
-        cluster.write(Tick).await;
+impl Cluster {
+    async fn follower(&self) -> NodeId {
+        let leader = self.leader().await;
+        *self.nodes.keys().find(|node| **node != leader).unwrap()
     }
-    wait_until("the leader finds the node", || {
-        let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
-        leader.is_some_and(|leader| leader.raft.differing_members() == [differing].into())
+
+    /// Restarts a node without its record of storage node 1, so that the next registration has another result there.
+    async fn damage(&mut self, node: NodeId) {
+        self.write(register(1)).await;
+        self.wait_for_equal_states().await;
+        let rows = bytes(&self.nodes[&node].raft);
+        let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
+        let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
+        let address = self.kill(node).await;
+        let (directory, stores) = &self.directories[&node];
+        let name = inspect::state_store(&DirectoryDisk::open(directory.path()).unwrap()).unwrap();
+        let mut lost = Batch::new();
+        lost.delete(key);
+        stores.open(&name).unwrap().commit(lost, Durability::Buffered).unwrap();
+        self.start_node(node, address).await;
+    }
+
+    fn has_diverged(&self, node: NodeId) -> bool {
+        self.nodes[&node].raft.local.network.machine.has_diverged()
+    }
+
+    /// Returns the incarnation of storage node 1 in each state that the node has kept.
+    fn kept_incarnations(&self, node: NodeId) -> Vec<Incarnation> {
+        let disk = DirectoryDisk::open(self.directories[&node].0.path()).unwrap();
+        let names = disk.list(DIRECTORY).unwrap().into_iter().filter(|name| name.starts_with("diverged-"));
+        let files = names.map(|name| SnapshotFile::open(&disk, &format!("{DIRECTORY}/{name}")).unwrap());
+        files.map(|file| meta::all_nodes(&file).unwrap()[0].incarnation).collect()
+    }
+
+    /// Waits until all states are equal again, and checks that the node is the same member as before.
+    async fn wait_for_rebuild(&self, node: NodeId, member: types::MemberId, kept: Incarnation) {
+        let raft = &self.nodes[&node].raft;
+        // This takes two rounds of introductions, and a snapshot of the leader.
+        let rebuilt = async {
+            while self.kept_incarnations(node).is_empty() || self.has_diverged(node) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(4 * PATIENCE, rebuilt).await.expect("the state is rebuilt");
+        self.write(register(2)).await;
+        self.wait_for_equal_states().await;
+        assert_eq!((raft.local.member(), raft.has_vote(), self.kept_incarnations(node)), (member, true, vec![kept]));
+        wait_until("no node is reported", || self.nodes.values().all(|node| node.raft.differing_members().is_empty()))
+            .await;
+        assert!(self.nodes.values().all(|node| node.raft.check_history().is_ok() && node.raft.own_fault().is_none()));
+    }
+}
+
+fn restart_of_storage_node() -> RegisterNode {
+    RegisterNode { boot: BootId(9), ..register(1) }
+}
+
+/// The repeated registration changes only the damaged state, which then counts one change more than the leader's.
+#[tokio::test]
+async fn a_diverged_follower_is_rebuilt_and_keeps_its_log_its_vote_and_its_old_state() {
+    let mut cluster = Cluster::start(3).await;
+    let node = cluster.follower().await;
+    let member = cluster.nodes[&node].raft.local.member();
+    cluster.write(restart_of_storage_node()).await;
+    cluster.damage(node).await;
+    cluster.write(register(1)).await;
+    cluster.wait_for_rebuild(node, member, Incarnation(1)).await;
+}
+
+#[tokio::test]
+async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds_are_the_same() {
+    let mut cluster = Cluster::start(3).await;
+    let node = cluster.follower().await;
+    let member = cluster.nodes[&node].raft.local.member();
+    cluster.build.version = Version([9, 9, 9]);
+    cluster.damage(node).await;
+    cluster.build = Build::default();
+    wait_until("the damaged node leads", || {
+        if let Some(leader) = cluster.nodes.values().find(|other| other.raft.is_leader()) {
+            let raft = leader.raft.local.raft();
+            if leader.raft.local.member() != member {
+                leader.world.scope.spawn(async move { drop(raft.trigger().transfer_leader(member).await) });
+            }
+        }
+        cluster.nodes[&node].raft.is_leader()
     })
     .await;
+    cluster.write(restart_of_storage_node()).await;
+    wait_until("the node notices it", || cluster.has_diverged(node)).await;
+    wait_until("another node leads, and reports it", || {
+        let mut leaders = cluster.nodes.iter().filter(|(id, other)| **id != node && other.raft.is_leader());
+        leaders.any(|(_, leader)| leader.raft.differing_members() == [node].into())
+    })
+    .await;
+
+    // The last node can only lead with the vote of the diverged one. That has just as many entries.
+    wait_until("all nodes have the same entries", || {
+        cluster.nodes.values().all(|other| other.raft.log_progress().last == Some(cluster.node(1).state().applied))
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let address = cluster.kill(leader).await;
+    cluster.write(Tick).await;
+    assert_ne!(cluster.leader().await, node);
+    cluster.start_node(leader, address).await;
+    assert_eq!((cluster.has_diverged(node), cluster.kept_incarnations(node)), (true, vec![]));
+
+    let address = cluster.kill(node).await;
+    cluster.start_node(node, address).await;
+    assert!(cluster.has_diverged(node), "a restart does not forget it");
+    cluster.wait_for_rebuild(node, member, Incarnation(1)).await;
 }

@@ -49,6 +49,7 @@ fn add_messages(catalog: &mut Catalog) {
         call!(TransferLeadership),
         call!(Introduce),
         call!(ShowTerm),
+        call!(FetchSnapshot),
     ];
     RAFT.rows.iter().for_each(|row| assert!(added.contains(&row.method), "add {} to `add_messages`", row.name));
 }

@@ -70,6 +70,7 @@ pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_fi
 pub use commit::upload::{CreateUpload, CreatedUpload};
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::decision::PendingEvents;
+pub use log::digest::extend_digest;
 pub use log::entry::{AppliedEntry, Entry, apply};
 pub use record::{Caller, CopyChange, HistoryProgress, NodeRecord, ReceiptRecord, ReservedIds};
 pub use replica::copies::{KnownChunk, KnownPage, known_chunks};

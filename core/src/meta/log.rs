@@ -3,4 +3,5 @@
 mod authorization;
 pub mod command;
 pub mod decision;
+pub mod digest;
 pub mod entry;

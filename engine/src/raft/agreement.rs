@@ -1,13 +1,11 @@
 //! Notices metadata nodes whose states differ, although they have applied the same log entries. This can only happen
 //! because of a bug or a defective machine, and such a node must not be trusted until [`rebuild`](super::rebuild) has replaced its state.
 //!
-//! Each node computes a digest of the changes that all entries have made so far, and remembers its value after every
+//! Each node computes a [digest](dfs_core::meta::extend_digest) of the changes that all entries have made so far, and remembers its value after every
 //! [`CHECKPOINT_ENTRIES`] entries. The nodes compare these values when they introduce themselves to each other.
 
 use dfs_core::id::{NodeId, NodeName};
-use dfs_core::meta::Changes;
 use dfs_transport::lock::Mutex;
-use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of log entries between two values that are compared.
@@ -17,23 +15,6 @@ const CHECKPOINTS_MAX: usize = 16;
 
 /// The digest of all changes up to some log entries, by the index of the entry.
 pub(super) type Checkpoints = BTreeMap<u64, u64>;
-
-/// Returns the digest of all changes up to the entry `index`, which makes `changes`. `before` is the digest up to the
-/// previous entry.
-pub(super) fn extend(before: u64, index: u64, changes: &Changes) -> u64 {
-    let mut hasher = Sha256::new();
-    hasher.update(before.to_le_bytes());
-    hasher.update(index.to_le_bytes());
-    for (key, value) in changes {
-        for part in [Some(key), value.as_ref()] {
-            let length = part.map_or(u64::MAX, |part| part.len() as u64);
-            hasher.update(length.to_le_bytes());
-            hasher.update(part.map_or(&[][..], Vec::as_slice));
-        }
-    }
-    let [a, b, c, d, e, f, g, h, ..] = hasher.finalize().0;
-    u64::from_le_bytes([a, b, c, d, e, f, g, h])
-}
 
 /// Remembers the digest after an entry, if the entry has an index at which digests are compared.
 pub(super) fn remember(checkpoints: &mut Checkpoints, index: u64, digest: u64) {
@@ -119,15 +100,6 @@ mod tests {
         assert_eq!(found(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), [3]);
         // A node that is behind is compared later.
         assert_eq!(found(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
-    }
-
-    #[test]
-    fn a_digest_depends_on_every_change_before() {
-        let put = |value: &[u8]| vec![(vec![1], Some(value.to_vec()))];
-        let digest = |first: &Changes| extend(extend(0, 1, first), 2, &put(b"b"));
-        assert_eq!(digest(&put(b"a")), digest(&put(b"a")));
-        let others = [put(b"b"), put(b""), vec![(vec![1], None)], vec![], [put(b"a"), put(b"a")].concat()];
-        assert!(others.iter().all(|other| digest(other) != digest(&put(b"a"))));
     }
 
     #[test]

@@ -323,7 +323,7 @@ fn apply(
                 // After a panic, the overlay is not used again.
                 let change = catch_unwind(AssertUnwindSafe(|| meta::apply(&overlay, command)))
                     .map_err(|_| ApplyError::Panicked { index: entry.log_id.index })??;
-                digest = agreement::extend(digest, entry.log_id.index, &change.changes);
+                digest = meta::extend_digest(digest, entry.log_id.index, &change.changes);
                 overlay.add(change)
             }
             Payload::Membership(membership) => {

@@ -6,7 +6,7 @@ use crate::raft::log_store::group::{self, GroupHeader};
 use crate::raft::log_store::record::{Record, records};
 use crate::raft::snapshot::{SnapshotWriter, StatePosition};
 use crate::raft::wire::*;
-use crate::raft::{agreement, backup};
+use crate::raft::backup;
 use dfs_core::format::FormatLevel;
 use dfs_core::wire::Request;
 use dfs_formats::Catalog;
@@ -91,7 +91,7 @@ fn add_state(catalog: &mut Catalog) {
     catalog.bytes("state applied", codec::encode(&last));
     catalog.bytes("state membership", codec::encode(&stored));
     catalog.bytes("state number", codec::encode(&300_u64));
-    catalog.text("state digest", agreement::extend(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]));
+    catalog.text("state digest", dfs_core::meta::extend_digest(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]));
 
     let machine = Machine::new();
     let membership = stored.try_into().unwrap();

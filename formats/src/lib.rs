@@ -8,7 +8,7 @@ mod sampler;
 #[cfg(test)]
 mod tests;
 
-pub use release::{directory_to_write, releases};
+pub use release::{directory_to_write, read_compressed, releases, write_compressed};
 
 use sampler::{Rules, Sampler};
 use serde::Serialize;
@@ -145,7 +145,12 @@ impl Catalog {
     /// Compares the catalog with the files `PART.txt` of all releases. First writes the new lines, if there is a
     /// [`directory_to_write`].
     pub fn check(&self, part: &str) {
-        release::check(&format!("{part}.txt"), &self.lines);
+        release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Stored);
+    }
+
+    /// Like [`Catalog::check`], but new lines need not be stored before a release.
+    pub fn check_released(&self, part: &str) {
+        release::check(&format!("{part}.txt"), &self.lines, release::NewLines::Ignored);
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::Lines;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const CHANGED: &str = "A released format never changes. Keep it, and add a new version or row: see formats/README.md.";
 const NEW: &str = "To store new encodings, run `scripts/record-formats unreleased`.";
@@ -26,7 +27,30 @@ pub fn directory_to_write() -> Option<PathBuf> {
     std::env::var_os("DFS_RECORD_FORMATS").map(|release| root().join(release))
 }
 
-pub(crate) fn check(file: &str, present: &Lines) {
+/// Returns the content of a file that gzip has compressed.
+#[must_use]
+pub fn read_compressed(path: &Path) -> Vec<u8> {
+    let output = Command::new("gzip").args(["--decompress", "--stdout"]).arg(path).output().expect("gzip runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+/// Writes a file whose name ends with `.gz`.
+pub fn write_compressed(path: &Path, content: &[u8]) {
+    let plain = path.with_extension("");
+    fs::write(&plain, content).expect("the file is writable");
+    let status = Command::new("gzip").args(["--best", "--force", "--no-name"]).arg(plain).status();
+    assert!(status.expect("gzip runs").success());
+}
+
+/// Whether lines that no release has must be in `unreleased`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewLines {
+    Stored,
+    Ignored,
+}
+
+pub(crate) fn check(file: &str, present: &Lines, new_lines: NewLines) {
     if let Some(directory) = directory_to_write() {
         let stored = read(file);
         let new = present.iter().filter(|(name, _)| !stored.contains_key(*name));
@@ -35,7 +59,9 @@ pub(crate) fn check(file: &str, present: &Lines) {
             fs::write(directory.join(file), lines.concat()).expect("the file is writable");
         }
     }
-    let differences = differences(&read(file), present);
+    let (stored, mut present) = (read(file), present.clone());
+    present.retain(|name, _| new_lines == NewLines::Stored || stored.contains_key(name));
+    let differences = differences(&stored, &present);
     assert!(differences.is_empty(), "this build differs from formats/releases/*/{file}:\n{}", differences.join("\n"));
 }
 

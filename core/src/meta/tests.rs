@@ -1,6 +1,7 @@
 //! The state machine on a map in memory, and requests for it.
 
 mod access;
+mod boundary;
 mod budget;
 mod client;
 mod consistency;
@@ -41,6 +42,7 @@ mod recovery;
 mod refused_commit;
 mod removal;
 mod rename;
+mod replay;
 mod reports;
 mod reservation;
 mod resume;
@@ -184,6 +186,7 @@ pub struct Machine {
     is_checked: bool,
     /// What clients remember about their open uploads.
     targets: BTreeMap<BlobNumber, (UploadTarget, Expect)>,
+    recording: replay::Recording,
 }
 
 /// Returns the time for which deleted and replaced files can be restored, in milliseconds.
@@ -250,6 +253,7 @@ impl Machine {
             let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
             assert_eq!(change.changes, apply(&self.state, &tick).unwrap().changes, "{entry} was refused");
         }
+        self.recording.add(&self.state, &entry, &change);
         self.log.push(entry);
         self.state.write(change.changes);
         if self.is_checked {

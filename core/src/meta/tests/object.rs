@@ -1,5 +1,6 @@
 //! Buckets and objects.
 
+mod boundary;
 mod bucket;
 mod lifecycle;
 mod lock;

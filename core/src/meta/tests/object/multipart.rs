@@ -6,7 +6,7 @@ use crate::range::FileSpan;
 
 impl Bucket {
     /// Stores a part of `size` bytes, of which the first 10 are uploaded.
-    fn part(&mut self, upload: &Multipart, number: u16, size: u64) -> Result<FileInfo, Refusal> {
+    pub(super) fn part(&mut self, upload: &Multipart, number: u16, size: u64) -> Result<FileInfo, Refusal> {
         let part = NewPart { upload: upload.clone(), number, digests: Some(digests(number as u8)) };
         let whole = Commit::whole(CommitTarget::Part(Box::new(part)), Expect::Any, size);
         self.machine.as_admin(|machine| machine.send(Commit { ranges: EditedRange::all(size.min(10)), ..whole }))

@@ -1,12 +1,12 @@
 //! Compares Raft's messages, log, snapshots and backups with those of each release. See `formats/README.md`.
 
 use crate::chunk_store::tests::machine::Machine;
+use crate::raft::backup;
 use crate::raft::codec::{self, EntryForm, LogIdForm, Stored, StoredMembershipForm};
 use crate::raft::log_store::group::{self, GroupHeader};
 use crate::raft::log_store::record::{Record, records};
 use crate::raft::snapshot::{SnapshotWriter, StatePosition};
 use crate::raft::wire::*;
-use crate::raft::backup;
 use dfs_core::format::FormatLevel;
 use dfs_core::wire::Request;
 use dfs_formats::Catalog;

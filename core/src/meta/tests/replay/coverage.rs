@@ -1,0 +1,105 @@
+//! Checks that the logs of a release have each of its commands, and each refusal that its `apply` can give.
+
+use crate::format::FormatLevel;
+use crate::meta::tests::layers::sources;
+use crate::meta::{AppliedEntry, Command, Entry, Outcome};
+use crate::refusal::Refusal;
+use dfs_formats::Catalog;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::fs;
+use std::path::Path;
+
+/// The refusals that the state machine names, but only returns from queries and from the checks of the leader.
+const NOT_FROM_APPLY: &[&str] = &[
+    "BucketRefusal::SecretLost",
+    "JoinRefusal::IssuerLost",
+    "JoinRefusal::NoIssuer",
+    "JoinRefusal::UnknownKey",
+    "Refusal::NotObserver",
+    // The leader proposes no entry above the level of the cluster.
+    "Refusal::LevelTooLow",
+    // A commit whose target is an object always returns one.
+    "Refusal::Internal",
+];
+
+/// Returns the name of the variant that a value of an enum has.
+pub fn variant_name(value: &impl Debug) -> String {
+    /// Ends the formatting after the name, because a command can be large.
+    struct Name(String);
+    impl std::fmt::Write for Name {
+        fn write_str(&mut self, name: &str) -> std::fmt::Result {
+            self.0.push_str(name);
+            Err(std::fmt::Error)
+        }
+    }
+    let mut name = Name(String::new());
+    let _ = std::fmt::write(&mut name, format_args!("{value:?}"));
+    name.0
+}
+
+/// The commands that have succeeded, and the refusals, as `Enum::Variant`.
+#[derive(Default)]
+pub struct Coverage(BTreeSet<String>);
+
+impl Coverage {
+    pub fn add(&mut self, entry: &Entry, applied: &AppliedEntry) {
+        if let Ok(Outcome::DeleteObjects(results)) = &applied.outcome {
+            let refusals = results.iter().filter_map(|result| result.as_ref().err());
+            self.0.extend(refusals.map(|refusal| format!("BucketRefusal::{}", variant_name(refusal))));
+        }
+        let Err(refusal) = &applied.outcome else {
+            self.0.insert(format!("Command::{}", variant_name(&entry.command)));
+            return;
+        };
+        self.0.insert(format!("Refusal::{}", variant_name(refusal)));
+        self.0.extend(match refusal {
+            Refusal::Bucket(inner) => Some(format!("BucketRefusal::{}", variant_name(inner))),
+            Refusal::Join(inner) => Some(format!("JoinRefusal::{}", variant_name(inner))),
+            Refusal::Settings(inner) => Some(format!("InvalidSettings::{}", variant_name(inner))),
+            _ => None,
+        });
+    }
+
+    /// Checks the logs of the release in this directory, whose newest level is `level`.
+    pub fn check(&self, release: &Path, level: FormatLevel) {
+        let commands = Catalog::default().variants::<Command>().into_iter();
+        let commands = commands.filter(|command| command.value.level() <= level);
+        let mut needed: BTreeSet<String> = commands.map(|command| format!("Command::{}", command.variant)).collect();
+        // Earlier releases have the lines of their own refusals, and their logs cover those.
+        let released = fs::read_to_string(release.join("core.txt")).unwrap();
+        let mut refusals = named_refusals();
+        refusals.retain(|name| released.contains(&format!("type {name} = ")));
+        let (excepted, reachable): (BTreeSet<_>, _) =
+            refusals.into_iter().partition(|name| NOT_FROM_APPLY.contains(&&**name));
+        needed.extend(reachable);
+        let missing: Vec<_> = needed.difference(&self.0).collect();
+        assert!(missing.is_empty(), "the logs of {} lack {missing:?}", release.display());
+        let wrong: Vec<_> = excepted.intersection(&self.0).collect();
+        assert!(wrong.is_empty(), "`apply` returns {wrong:?}; remove them from NOT_FROM_APPLY");
+    }
+}
+
+/// Returns the code that `apply` can run, without comments and tests.
+pub fn code_of_apply() -> String {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let files = ["meta", "model", "name", "settings"].into_iter().flat_map(|folder| sources(&root.join(folder)));
+    let files = files.chain(["name.rs", "quorum.rs", "range.rs", "settings.rs", "unit.rs"].map(|file| root.join(file)));
+    let mut code = String::new();
+    for source in files.map(|file| fs::read_to_string(file).unwrap()) {
+        for line in source.lines().take_while(|line| *line != "mod tests {") {
+            code.extend([line.split("//").next().unwrap(), "\n"]);
+        }
+    }
+    code
+}
+
+fn named_refusals() -> BTreeSet<String> {
+    let code = code_of_apply();
+    let paths = code.split(|letter: char| !letter.is_alphanumeric() && letter != ':');
+    let enums = ["Refusal::", "BucketRefusal::", "JoinRefusal::", "InvalidSettings::"];
+    paths
+        .filter(|path| enums.iter().any(|name| path.starts_with(name)))
+        .map(|path| path.trim_end_matches(':').to_owned())
+        .collect()
+}

@@ -1,0 +1,66 @@
+//! Compares the constants that `apply` reads with those of each release.
+//!
+//! The logs reach the limits, but a short log cannot show the exact value of every large one.
+
+use super::coverage::code_of_apply;
+use crate::meta::tests::layers::sources;
+use dfs_formats::Catalog;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+/// The constants that only queries, the leader or a recovery read. They can change.
+const NOT_READ_BY_APPLY: &[&str] = &[
+    "BATCH_FIRST",
+    "BATCH_MAX",
+    "CHECKED_INODES_MAX",
+    "CHUNK_BYTES_DEFAULT",
+    "CLAIMS_CHECKED_AT_ONCE",
+    "CLAIMS_PER_PASS_MAX",
+    "CLIENT_CLOCK_AHEAD_MAX_MS",
+    "COMMAND_BYTES_MAX",
+    "COUNTED_GROUPS_MAX",
+    "CURSOR_BYTES_MAX",
+    "EVENTS_PAGE_MAX",
+    "EXTENTS_PAGE_MAX",
+    "FREED_BLOBS_PER_HEARTBEAT_MAX",
+    "FREED_QUEUE",
+    "IDS_PER_SECOND",
+    "INFO_BYTES_MAX",
+    "INVENTORY_PAGE_MAX",
+    "KEY_BYTES_MAX",
+    "LIFECYCLE_PAGE_MAX",
+    "LIST_PAGE_BYTES_MAX",
+    "LOCATE_PAGE_MAX",
+    "NAMES_PER_CONTENT_MAX",
+    "PASSED_KEYS_MAX",
+    "RECEIPT_QUEUE",
+    "REPAIR_PAGE_MAX",
+    "REQUEST_QUEUE",
+    "REVOCATIONS_PAGE_MAX",
+    "SKIPPED_IDS",
+    "SKIPPED_INCARNATIONS",
+    "SKIPPED_NUMBERS",
+    "SKIPPED_TIME",
+    "STATE_TIME_BEHIND_MAX_MS",
+    "TROUBLED_NODES_MAX",
+    "UPLOADS_AT_ONCE",
+];
+
+#[test]
+fn the_constants_of_apply_are_those_of_the_releases() {
+    let (code, root) = (code_of_apply(), Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let names: BTreeSet<&str> = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
+    let limits = sources(&root.join("limit")).into_iter().chain([root.join("limit.rs")]);
+    let limits: String = limits.map(|file| fs::read_to_string(file).unwrap()).collect();
+    let mut catalog = Catalog::default();
+    for line in limits.lines().chain(code.lines()) {
+        let Some(constant) = line.trim_start_matches("pub ").strip_prefix("const ") else { continue };
+        let Some(((name, _), (_, value))) = constant.split_once(':').zip(constant.split_once(" = ")) else { continue };
+        let is_number = value.ends_with(';') && !value.contains(['"', '[', '{']);
+        if is_number && name != "_" && names.contains(name) && !NOT_READ_BY_APPLY.contains(&name) {
+            catalog.text(name, value.trim_end_matches(';'));
+        }
+    }
+    catalog.check_released("limits");
+}

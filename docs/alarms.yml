@@ -1,5 +1,5 @@
 # Alerting rules for Prometheus. `page` needs attention now, `ticket` on the next working day. docs/OPERATIONS.md explains how
-# to load them and what to do about each alarm.
+# to load them and what to do about each alarm. The annotation `problems` names the problems to which an alarm belongs.
 groups:
   - name: dfs
     rules:
@@ -8,131 +8,154 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: storage_nodes_degraded metadata_nodes_degraded unreachable
           summary: "{{ $labels.instance }} does not respond"
       - alert: DfsNoLeader
         expr: sum(dfs_raft_is_leader) == 0 or max(dfs_raft_leader_known) == 0 or absent(dfs_raft_is_leader)
         for: 30s
         labels: {severity: page}
         annotations:
+          problems: no_leader unreachable
           summary: "there is no metadata leader: files cannot be created, listed or deleted"
       - alert: DfsCriticalProblem
         expr: max by (kind) (dfs_problems{level="critical"}) > 0
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: "{{ $labels.kind }}"
           summary: "data cannot be read or written, or may be lost ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsLastingProblem
         expr: max by (kind) (dfs_problems{level=~"warning|unknown"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
+          problems: "{{ $labels.kind }}"
           summary: "the cluster has not been healthy for half an hour ({{ $labels.kind }}); see dfs-cli status"
       - alert: DfsMetadataNodeSilent
         expr: dfs_metadata_nodes_responding < dfs_metadata_nodes
         for: 2m
         labels: {severity: ticket}
         annotations:
+          problems: metadata_nodes_degraded
           summary: "a metadata node does not respond or stores no log entries; without another one the quorum may be lost"
       - alert: DfsMetadataNodeBehind
         expr: dfs_raft_member_lag_entries > 10000
         for: 5m
         labels: {severity: ticket}
         annotations:
+          problems: metadata_nodes_behind metadata_nodes_degraded
           summary: "metadata node {{ $labels.member }} is far behind the leader"
       - alert: DfsMetadataDiffers
         expr: max(dfs_raft_members_differing) > 0
         labels: {severity: page}
         annotations:
+          problems: metadata_nodes_diverged
           summary: "a metadata node has diverged from the other metadata nodes; `dfs-cli status` names it"
       - alert: DfsBackupOld
-        expr: dfs_metadata_backup_age_seconds > 3 * 3600 or absent(dfs_metadata_backup_age_seconds)
+        expr: max(dfs_problems{kind="no_recent_backup"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "storage nodes have not stored a backup of the metadata for three hours"
+          problems: no_recent_backup
+          summary: "no storage node has a recent backup of the metadata, so no space is freed"
       - alert: DfsElections
         expr: max(increase(dfs_raft_term[10m])) > 5
         labels: {severity: ticket}
         annotations:
+          problems: no_leader
           summary: "the leader changes often: check the network and the disks of the metadata nodes"
       - alert: DfsCertificateExpires
         expr: dfs_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: ticket}
         annotations:
+          problems: certificate_expires
           summary: "the certificate of {{ $labels.instance }} expires within 30 days; see dfs-cli certs renew"
       - alert: DfsAuthorityExpires
         expr: min(dfs_authority_expiry_timestamp_seconds) - time() < 30 * 86400
         labels: {severity: ticket}
         annotations:
+          problems: authority_expires
           summary: "the certificate of the authority expires within 30 days; create a new authority"
       - alert: DfsStorageNodeUnreachable
         expr: max(dfs_storage_nodes_unreachable) > 0
         for: 2m
         labels: {severity: ticket}
         annotations:
+          problems: storage_nodes_degraded
           summary: "storage nodes cannot reach another one; see dfs-cli status"
       - alert: DfsStorageNodeDraining
         expr: dfs_storage_nodes_draining > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
+          problems: storage_nodes_draining
           summary: "A storage node is draining or waits to be removed; see dfs-cli status"
       - alert: DfsStorageNodeDead
         expr: max by (node) (dfs_storage_node_dead) > 0
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: storage_nodes_degraded
           summary: "{{ $labels.node }} is dead; its chunks are being copied to other nodes"
       - alert: DfsChunksUnavailable
         expr: max(dfs_repair_chunks_unavailable) > 0
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: chunks_unavailable
           summary: "chunks have no live, intact copy; dfs-cli fsck --unavailable names the files"
       - alert: DfsRepairStuck
         expr: max(dfs_repair_chunks_underreplicated) > 0 and max(increase(dfs_repair_copies_total[15m])) == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
+          problems: chunks_under_replicated chunks_with_last_copy chunks_unavailable
           summary: "chunks have too few copies and repair is not progressing; see dfs-cli status"
       - alert: DfsStoreTakesNoChunks
         expr: dfs_store_refuses_chunks == 1
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: storage_disks_full storage_disks_hang storage_nodes_degraded
           summary: "{{ $labels.instance }} accepts no chunks: its disk is full, has failed or hangs"
       - alert: DfsDiskNearlyFull
         expr: dfs_disk_free_bytes < 1e9 and on (instance) dfs_node_info{role="metadata"}
         for: 1m
         labels: {severity: page}
         annotations:
+          problems: metadata_disks_full
           summary: "{{ $labels.instance }} has less than 1 GB left; a metadata node stops when its disk is full"
       - alert: DfsSpaceLow
         expr: dfs_cluster_usable_free_bytes / dfs_cluster_usable_bytes < 0.15
         for: 10m
         labels: {severity: ticket}
         annotations:
+          problems: space_low storage_disks_full
           summary: "less than 15 % of the cluster's space is free"
       - alert: DfsActorRestarts
         expr: increase(dfs_actor_restarts_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
+          problems: actor_restarts
           summary: "{{ $labels.actor }} on {{ $labels.instance }} failed and was restarted; see its log"
       - alert: DfsDiskDamaged
         expr: increase(dfs_chunks_damaged_total[1d]) + increase(dfs_chunk_read_errors_total[1d]) > 0
         labels: {severity: ticket}
         annotations:
+          problems: storage_disk_errors
           summary: "the disk of {{ $labels.instance }} has damaged chunks or cannot read some; repair replaces them"
       - alert: DfsRepairIndexIncomplete
         expr: dfs_repair_unindexed_groups_total > 0
         labels: {severity: ticket}
         annotations:
+          problems: repair_index_incomplete
           summary: "the metadata does not index all chunks that repair must find; see the log of {{ $labels.instance }}"
       - alert: DfsQuotaNearlyFull
         expr: max(dfs_quotas_nearly_full) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
+          problems: quotas_nearly_full
           summary: "{{ $value }} quotas are at least 90 % full; see dfs-cli quota"
       - alert: DfsSlowDisk
         expr: |
@@ -141,34 +164,40 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
+          problems: storage_nodes_slow node_overloaded
           summary: "1 % of all {{ $labels.operation }} operations on {{ $labels.instance }} take more than 0.5 s"
       - alert: DfsOverloaded
         expr: sum by (instance, service) (rate(dfs_requests_rejected_total{reason="overloaded"}[5m])) > 1
         for: 5m
         labels: {severity: ticket}
         annotations:
+          problems: node_overloaded
           summary: "{{ $labels.instance }} rejects requests for {{ $labels.service }} because it is overloaded"
       - alert: DfsClientShare
         expr: sum by (instance, service) (rate(dfs_requests_rejected_total{reason="client_share"}[5m])) > 1
         for: 5m
         labels: {severity: ticket}
         annotations:
+          problems: node_overloaded
           summary: "{{ $labels.instance }} rejects requests for {{ $labels.service }} of a client that exceeds its share"
       - alert: DfsHeartbeatsFail
         expr: rate(dfs_heartbeats_total{outcome="failed"}[5m]) > 0.05
         for: 5m
         labels: {severity: ticket}
         annotations:
+          problems: storage_nodes_degraded no_leader
           summary: "{{ $labels.instance }} cannot reach the metadata leader"
       - alert: DfsCopiesPending
         expr: dfs_pending_copies > 1000
         for: 30m
         labels: {severity: ticket}
         annotations:
+          problems: chunks_under_replicated
           summary: "{{ $labels.instance }} has had pending copies for half an hour: their target is down or slow"
       - alert: DfsGarbage
         expr: sum by (instance, reason) (rate(dfs_endpoint_rejections_total{reason!="hello"}[10m])) > 1
         for: 10m
         labels: {severity: ticket}
         annotations:
+          problems: invalid_requests
           summary: "{{ $labels.instance }} rejects malformed or unauthorised requests ({{ $labels.reason }})"

@@ -9,8 +9,7 @@ mod leaderless;
 mod reported;
 
 use crate::error::ClientError;
-use crate::report::rfc3339;
-use dfs_core::health::{self, Severity};
+use dfs_core::health::{self, Impact};
 use dfs_core::id::NodeName;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{ClusterSummary, Leadership, NodeDescription};
@@ -18,9 +17,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::fmt;
-use std::time::Duration;
 
-pub use dfs_transport::renewal::EXPIRY_WARNING;
+pub use dfs_core::health::EXPIRY_WARNING;
 
 /// The state of a cluster in one word. Later variants are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
@@ -47,55 +45,13 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What a [`Problem`] is about.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// The leader reports this.
-    Reported(health::Problem),
-    /// Metadata nodes respond, but have no leader.
-    NoLeader,
-    /// No metadata node responds.
-    Unreachable,
-    /// The certificate of this node expires first, and soon.
-    CertificateExpires(NodeName, WallTime),
-    /// The certificate of the authority expires soon.
-    AuthorityExpires(WallTime),
-}
-
-impl Cause {
-    /// Returns the name of this kind of problem in JSON, such as `chunks_under_replicated`.
-    #[must_use]
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Cause::Reported(problem) => problem.kind(),
-            Cause::NoLeader => "no_leader",
-            Cause::Unreachable => "unreachable",
-            Cause::CertificateExpires(..) => "certificate_expires",
-            Cause::AuthorityExpires(_) => "authority_expires",
-        }
-    }
-
-    /// Returns how soon the problem needs an operator.
-    #[must_use]
-    pub fn severity(&self) -> Severity {
-        match self {
-            Cause::Reported(problem) => problem.severity(),
-            Cause::NoLeader | Cause::Unreachable => Severity::Critical,
-            Cause::CertificateExpires(..) | Cause::AuthorityExpires(_) => Severity::Warning,
-        }
-    }
-
-    /// Returns the verdict on a cluster that has only this problem. A notice leaves it healthy.
-    #[must_use]
-    pub fn verdict(&self) -> Verdict {
-        use health::Problem::{MetadataOutdated, UploadsRefused};
-        match (self, self.severity()) {
-            (Cause::NoLeader | Cause::Unreachable | Cause::Reported(MetadataOutdated(_) | UploadsRefused(_)), _) => {
-                Verdict::Unavailable
-            }
-            (_, Severity::Critical) => Verdict::DataAtRisk,
-            (_, Severity::Warning | Severity::Unknown) => Verdict::Degraded,
-            (_, Severity::Notice) => Verdict::Healthy,
+impl From<Impact> for Verdict {
+    fn from(impact: Impact) -> Verdict {
+        match impact {
+            Impact::Notice => Verdict::Healthy,
+            Impact::Unchecked | Impact::Degraded => Verdict::Degraded,
+            Impact::DataAtRisk => Verdict::DataAtRisk,
+            Impact::Unavailable => Verdict::Unavailable,
         }
     }
 }
@@ -105,13 +61,21 @@ impl Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// What the problem is about.
-    pub cause: Cause,
+    pub cause: health::Problem,
     /// What is wrong.
     pub message: String,
     /// What to do. If there is a command, the advice ends with the step that the command performs.
     pub advice: String,
     /// A command line to copy, such as `dfs-cli fsck --unavailable`.
     pub command: Option<String>,
+}
+
+impl Problem {
+    /// Returns the verdict on a cluster that has only this problem. A notice leaves it healthy.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        self.cause.kind().impact().into()
+    }
 }
 
 /// The verdict on a cluster, with its reasons.
@@ -140,50 +104,30 @@ impl Diagnosis {
     #[must_use]
     pub fn unreachable(error: &ClientError) -> Diagnosis {
         Diagnosis::new(vec![Problem {
-            cause: Cause::Unreachable,
+            cause: health::Problem::Unreachable,
             message: error.to_string().lines().next().unwrap_or_default().to_owned(),
-            advice: "start the metadata nodes; if they run, check their addresses and the network".to_owned(),
+            advice: reported::START_MEMBERS.to_owned(),
             command: None,
         }])
     }
 
-    /// Adds the problems of certificates that expire within [`EXPIRY_WARNING`]: that of the authority, and the first of
-    /// `nodes`.
+    /// Like [`Diagnosis::of`], but judges the certificates of the authority and of `nodes` at the time `now`. The leader does not know
+    /// those of the other metadata nodes.
     #[must_use]
     pub fn with_certificates(
-        mut self,
+        summary: &ClusterSummary,
         authority: WallTime,
         nodes: impl IntoIterator<Item = (NodeName, WallTime)>,
         now: WallTime,
     ) -> Diagnosis {
-        let is_soon = |expires: WallTime| Duration::from_millis(expires.0.saturating_sub(now.0)) < EXPIRY_WARNING;
-        let end = |expires: WallTime| {
-            let state = if expires <= now { "expired at" } else { "is valid only until" };
-            format!("{state} {}", rfc3339(expires))
-        };
-        if is_soon(authority) {
-            self.problems.push(Problem {
-                cause: Cause::AuthorityExpires(authority),
-                message: format!("the certificate of the authority {}", end(authority)),
-                advice: "create a new authority, issue all certificates again and restart all nodes".to_owned(),
-                command: Some("dfs-cli certs ca --help".to_owned()),
-            });
-        }
-        let first = nodes.into_iter().min_by_key(|(node, expires)| (*expires, *node));
-        if let Some((node, expires)) = first.filter(|(_, expires)| is_soon(*expires)) {
-            self.problems.push(Problem {
-                cause: Cause::CertificateExpires(node, expires),
-                message: format!("the certificate of {node} {}", end(expires)),
-                advice: "renew the certificates; running nodes load them by themselves".to_owned(),
-                command: Some("dfs-cli certs renew --help".to_owned()),
-            });
-        }
-        Diagnosis::new(self.problems)
+        let found = health::certificate_problems(authority, nodes, now);
+        let others = summary.problems.iter().filter(|problem| found.iter().all(|own| own.kind() != problem.kind()));
+        Diagnosis::new(others.chain(&found).map(|problem| reported::explain(problem, summary)).collect())
     }
 
     fn new(mut problems: Vec<Problem>) -> Diagnosis {
-        problems.sort_by_key(|problem| Reverse((problem.cause.verdict(), problem.cause.severity())));
-        Diagnosis { verdict: problems.first().map_or(Verdict::Healthy, |worst| worst.cause.verdict()), problems }
+        problems.sort_by_key(|problem| Reverse(problem.cause.kind().impact()));
+        Diagnosis { verdict: problems.first().map_or(Verdict::Healthy, Problem::verdict), problems }
     }
 
     /// Returns the worst problem, unless the cluster is healthy.

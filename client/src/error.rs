@@ -93,10 +93,10 @@ pub enum ClientError {
         /// Name of the file that was being uploaded.
         name: FileName,
     },
-    /// Chunks or writes would be unavailable while this storage node is in maintenance.
+    /// Chunks, writes or the majority of the metadata nodes would be unavailable while this node is away.
     #[error("{node} is needed: without it, {risk}")]
     NodeIndispensable {
-        /// The storage node.
+        /// The node.
         node: NodeName,
         /// What would be unavailable.
         risk: MaintenanceRisk,

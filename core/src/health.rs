@@ -1,46 +1,41 @@
-//! Everything that can be wrong with a cluster, as one list of typed problems.
+//! Everything that can be wrong with a cluster, as one closed list. See ADR 0055.
 //!
-//! The leader puts the list into its [`ClusterSummary`]. `status`, the metrics and the alarms all show this list, so they
-//! cannot disagree. A cluster is healthy only if the leader has looked at everything and has found nothing that needs an
-//! operator: what it has not checked yet is a problem too.
+//! [`ProblemKind`] is the list, and a [`Problem`] is an entry with its details. `status`, its exit code, the dashboard, the
+//! metrics and the alarms all show this list, so they cannot disagree. Every lasting refusal and wait belongs to an entry
+//! ([`RefusalCause`]).
+//!
+//! A cluster is *healthy* if it has no problem but notices. Then it accepts writes, a recent backup exists, and every chunk has
+//! its copies. The loss of one disk, or of one host if there are enough, takes neither a chunk that asks for several copies nor
+//! the majority of three or more metadata nodes. What the leader has not checked yet is a problem too.
 
+mod cause;
+mod finding;
+mod kind;
+mod majority;
+
+#[cfg(test)]
+mod tests;
+
+pub use cause::RefusalCause;
+pub use finding::{
+    EXPIRY_WARNING, MACHINES_MIN, SPACE_LOW_PERCENT, certificate_problems, disk_problems, is_backup_recent,
+    joining_problems, limit_problems, member_problems, write_problems,
+};
+pub use kind::{Finder, Impact, ProblemKind, Severity};
+pub use majority::{Majority, member_host};
+
+use crate::format::FormatLevel;
 use crate::id::{NodeId, NodeName};
-use crate::limit::{REPLICATION_MAX, TROUBLED_NODES_MAX};
-use crate::placement::{self, PlacementCandidate};
-use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
-use crate::settings::{ClusterSettings, write_quorum};
+use crate::repair::WaitReason;
+use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, IssuerInfo, MemberFault, MetadataNodeInfo, StorageLoad};
+use crate::wire::metadata::{ClusterSummary, MemberFault};
 use serde::{Deserialize, Serialize};
 
-/// How soon a problem needs an operator. Later variants are worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// The operator should know, but nothing is broken. The cluster counts as healthy.
-    Notice,
-    /// The leader has not looked yet.
-    Unknown,
-    /// Redundancy or a safeguard is reduced.
-    Warning,
-    /// Data cannot be read or written, or may be lost.
-    Critical,
-}
-
-impl Severity {
-    /// Returns the name of the severity in `status` and in metrics.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        match self {
-            Severity::Notice => "notice",
-            Severity::Unknown => "unknown",
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
-        }
-    }
-}
-
 /// One thing that is wrong with the cluster. The client library has the words, and what to do.
+///
+/// Variants can only be added at the end. A list of nodes has at most [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
     /// This node has seen committed changes that the metadata lacks. The metadata is stopped.
@@ -67,7 +62,7 @@ pub enum Problem {
     MetadataNodesDiverged(u64),
     /// This metadata node runs, but has a fault.
     MetadataNodeFaulty(NodeId, MemberFault),
-    /// This many active storage nodes are silent, unreachable or read-only.
+    /// This many active storage nodes are silent, unreachable, or read-only although they have room.
     StorageNodesDegraded(u64),
     /// Uploads with the default number of copies cannot be acknowledged now, for this reason.
     UploadsRefused(Refusal),
@@ -88,133 +83,168 @@ pub enum Problem {
     IssuerLost,
     /// These storage nodes have joined after the restored backup, so their certificates cannot be renewed.
     KeysUnknown(Vec<NodeId>),
+    /// Metadata nodes respond, but have no leader.
+    NoLeader,
+    /// No metadata node responds.
+    Unreachable,
+    /// The certificate of this node expires first, and within [`EXPIRY_WARNING`].
+    CertificateExpires(NodeName, WallTime),
+    /// The certificate of the authority expires within [`EXPIRY_WARNING`].
+    AuthorityExpires(WallTime),
+    /// This many chunks should have several copies, and have all of them on one host although there are others.
+    ChunksOnOneHost(u64),
+    /// The other metadata nodes have no majority without those of this host, although there are enough hosts.
+    MajorityOnOneHost(String),
+    /// No live storage node has a recent backup of the metadata.
+    NoRecentBackup,
+    /// The disks of these metadata nodes are nearly full.
+    MetadataDisksFull(Vec<NodeId>),
+    /// The disks of these storage nodes have no room for chunks.
+    StorageDisksFull(Vec<NodeId>),
+    /// These metadata nodes respond, but lack many log entries.
+    MetadataNodesBehind(Vec<NodeId>),
+    /// The copies of a draining node cannot move, for this reason.
+    DrainStuck(WaitReason),
+    /// This many groups of chunks were missing in an index of the metadata, which is a bug.
+    RepairIndexIncomplete(u64),
+    /// The revocation list has no room for another entry.
+    RevocationsFull,
+    /// The cluster has this many sessions, which is close to the limit.
+    SessionsNearlyFull(u64),
+    /// A recovery has lost the secret behind access keys.
+    AccessSecretLost,
+    /// The cluster has only this many metadata nodes, so it stops without any of them.
+    FewMetadataNodes(u64),
+    /// New or existing files ask for only one copy.
+    SingleCopies,
+    /// Less than [`SPACE_LOW_PERCENT`] of the usable space is free.
+    SpaceLow,
+    /// This many quotas are nearly used up.
+    QuotasNearlyFull(u64),
+    /// These storage nodes are draining, or wait to be removed.
+    StorageNodesDraining(Vec<NodeId>),
+    /// Other nodes report these storage nodes as slow.
+    StorageNodesSlow(Vec<NodeId>),
+    /// The disks of these storage nodes have returned errors or wrong bytes since the nodes started.
+    StorageDiskErrors(Vec<NodeId>),
+    /// The build of the leader supports this format level, and the cluster has a lower one.
+    UpgradeNotFinalized(FormatLevel),
 }
 
-/// With this many metadata nodes and hosts with storage nodes, a cluster works without any one machine.
-pub const MACHINES_MIN: u64 = 3;
-
 impl Problem {
-    /// Returns the problems that live storage nodes report about their disks. Each names at most [`TROUBLED_NODES_MAX`] nodes.
-    pub fn of_disks(loads: impl Iterator<Item = (NodeId, StorageLoad)> + Clone) -> impl Iterator<Item = Problem> {
-        let found = |is: fn(&StorageLoad) -> bool, problem: fn(Vec<NodeId>) -> Problem| {
-            let nodes = loads.clone().filter(|(_, load)| is(load)).map(|(node, _)| node);
-            Some(nodes.take(TROUBLED_NODES_MAX).collect::<Vec<_>>()).filter(|nodes| !nodes.is_empty()).map(problem)
-        };
-        let hanging = found(|load| load.disk_hangs, Problem::StorageDisksHang);
-        hanging.into_iter().chain(found(|load| load.lacks_room_for_backup, Problem::NoRoomForBackup))
-    }
-
-    /// Returns the name of this kind of problem in JSON and in metrics.
+    /// Returns the entry of the list.
     #[must_use]
-    pub fn kind(&self) -> &'static str {
-        self.row().0
+    pub fn kind(&self) -> ProblemKind {
+        match self {
+            Problem::MetadataNodeFaulty(_, fault) => match fault {
+                MemberFault::DiskHangs => ProblemKind::MetadataDiskHangs,
+                MemberFault::Stalled => ProblemKind::MetadataNodeStalled,
+                MemberFault::HasLostEntries => ProblemKind::MetadataEntriesLost,
+                MemberFault::RunsTwice(_) => ProblemKind::MetadataNodeRunsTwice,
+            },
+            Problem::MetadataOutdated(_) => ProblemKind::MetadataOutdated,
+            Problem::HistoryRefused(_) => ProblemKind::HistoryRefused,
+            Problem::UnknownChunks(_) => ProblemKind::UnknownChunks,
+            Problem::CopiesUnchecked => ProblemKind::CopiesUnchecked,
+            Problem::ChunksUnavailable(_) => ProblemKind::ChunksUnavailable,
+            Problem::StorageDisksHang(_) => ProblemKind::StorageDisksHang,
+            Problem::NoRoomForBackup(_) => ProblemKind::NoRoomForBackup,
+            Problem::ChunksWithLastCopy(_) => ProblemKind::ChunksWithLastCopy,
+            Problem::ChunksUnderReplicated(_) => ProblemKind::ChunksUnderReplicated,
+            Problem::MetadataNodesDegraded(_) => ProblemKind::MetadataNodesDegraded,
+            Problem::MetadataNodesDiverged(_) => ProblemKind::MetadataNodesDiverged,
+            Problem::StorageNodesDegraded(_) => ProblemKind::StorageNodesDegraded,
+            Problem::UploadsRefused(_) => ProblemKind::UploadsRefused,
+            Problem::FewHosts(_) => ProblemKind::FewHosts,
+            Problem::WriteDomainsLowered(_) => ProblemKind::WriteDomainsLowered,
+            Problem::Incomplete { .. } => ProblemKind::Incomplete,
+            Problem::IssuerExposed(_) => ProblemKind::IssuerExposed,
+            Problem::IssuerLost => ProblemKind::IssuerLost,
+            Problem::KeysUnknown(_) => ProblemKind::KeysUnknown,
+            Problem::NoLeader => ProblemKind::NoLeader,
+            Problem::Unreachable => ProblemKind::Unreachable,
+            Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
+            Problem::AuthorityExpires(_) => ProblemKind::AuthorityExpires,
+            Problem::ChunksOnOneHost(_) => ProblemKind::ChunksOnOneHost,
+            Problem::MajorityOnOneHost(_) => ProblemKind::MajorityOnOneHost,
+            Problem::NoRecentBackup => ProblemKind::NoRecentBackup,
+            Problem::MetadataDisksFull(_) => ProblemKind::MetadataDisksFull,
+            Problem::StorageDisksFull(_) => ProblemKind::StorageDisksFull,
+            Problem::MetadataNodesBehind(_) => ProblemKind::MetadataNodesBehind,
+            Problem::DrainStuck(_) => ProblemKind::DrainStuck,
+            Problem::RepairIndexIncomplete(_) => ProblemKind::RepairIndexIncomplete,
+            Problem::RevocationsFull => ProblemKind::RevocationsFull,
+            Problem::SessionsNearlyFull(_) => ProblemKind::SessionsNearlyFull,
+            Problem::AccessSecretLost => ProblemKind::AccessSecretLost,
+            Problem::FewMetadataNodes(_) => ProblemKind::FewMetadataNodes,
+            Problem::SingleCopies => ProblemKind::SingleCopies,
+            Problem::SpaceLow => ProblemKind::SpaceLow,
+            Problem::QuotasNearlyFull(_) => ProblemKind::QuotasNearlyFull,
+            Problem::StorageNodesDraining(_) => ProblemKind::StorageNodesDraining,
+            Problem::StorageNodesSlow(_) => ProblemKind::StorageNodesSlow,
+            Problem::StorageDiskErrors(_) => ProblemKind::StorageDiskErrors,
+            Problem::UpgradeNotFinalized(_) => ProblemKind::UpgradeNotFinalized,
+        }
     }
 
     /// Returns how soon the problem needs an operator.
     #[must_use]
     pub fn severity(&self) -> Severity {
-        self.row().1
+        self.kind().severity()
     }
 
-    fn row(&self) -> (&'static str, Severity) {
+    /// Returns what a client of 0.1.0 gets instead of this problem. It has the same verdict, except for problems that such a
+    /// client finds itself. Where nothing is similar, the client reports that something is unchecked.
+    fn for_first_level(self) -> Option<Problem> {
         match self {
-            Problem::MetadataOutdated(_) => ("metadata_outdated", Severity::Critical),
-            Problem::HistoryRefused(_) => ("history_refused", Severity::Critical),
-            Problem::UnknownChunks(_) => ("unknown_chunks", Severity::Notice),
-            Problem::CopiesUnchecked => ("copies_unchecked", Severity::Unknown),
-            Problem::ChunksUnavailable(_) => ("chunks_unavailable", Severity::Critical),
-            Problem::StorageDisksHang(_) => ("storage_disks_hang", Severity::Warning),
-            Problem::NoRoomForBackup(_) => ("no_room_for_backup", Severity::Warning),
-            Problem::ChunksWithLastCopy(_) => ("chunks_with_last_copy", Severity::Critical),
-            Problem::ChunksUnderReplicated(_) => ("chunks_under_replicated", Severity::Warning),
-            Problem::MetadataNodesDegraded(_) => ("metadata_nodes_degraded", Severity::Warning),
-            Problem::MetadataNodesDiverged(_) => ("metadata_nodes_diverged", Severity::Critical),
-            Problem::MetadataNodeFaulty(_, fault) => match fault {
-                MemberFault::DiskHangs => ("metadata_disk_hangs", Severity::Warning),
-                MemberFault::Stalled => ("metadata_node_stalled", Severity::Warning),
-                MemberFault::HasLostEntries => ("metadata_entries_lost", Severity::Critical),
-                MemberFault::RunsTwice(_) => ("metadata_node_runs_twice", Severity::Warning),
-            },
-            Problem::StorageNodesDegraded(_) => ("storage_nodes_degraded", Severity::Warning),
-            Problem::UploadsRefused(_) => ("uploads_refused", Severity::Critical),
-            Problem::FewHosts(_) => ("few_hosts", Severity::Notice),
-            Problem::WriteDomainsLowered(_) => ("write_domains_lowered", Severity::Warning),
-            Problem::Incomplete { .. } => ("incomplete", Severity::Notice),
-            Problem::IssuerExposed(_) => ("issuer_exposed", Severity::Warning),
-            Problem::IssuerLost => ("issuer_lost", Severity::Warning),
-            Problem::KeysUnknown(_) => ("keys_unknown", Severity::Warning),
+            Problem::MetadataOutdated(_)
+            | Problem::HistoryRefused(_)
+            | Problem::UnknownChunks(_)
+            | Problem::CopiesUnchecked
+            | Problem::ChunksUnavailable(_)
+            | Problem::StorageDisksHang(_)
+            | Problem::NoRoomForBackup(_)
+            | Problem::ChunksWithLastCopy(_)
+            | Problem::ChunksUnderReplicated(_)
+            | Problem::MetadataNodesDegraded(_)
+            | Problem::MetadataNodesDiverged(_)
+            | Problem::MetadataNodeFaulty(..)
+            | Problem::StorageNodesDegraded(_)
+            | Problem::UploadsRefused(_)
+            | Problem::FewHosts(_)
+            | Problem::WriteDomainsLowered(_)
+            | Problem::Incomplete { .. }
+            | Problem::IssuerExposed(_)
+            | Problem::IssuerLost
+            | Problem::KeysUnknown(_) => Some(self),
+            Problem::ChunksOnOneHost(chunks) => Some(Problem::ChunksUnderReplicated(chunks)),
+            Problem::StorageDisksFull(nodes) => Some(Problem::StorageNodesDegraded(nodes.len() as u64)),
+            Problem::MajorityOnOneHost(_)
+            | Problem::NoRecentBackup
+            | Problem::MetadataDisksFull(_)
+            | Problem::MetadataNodesBehind(_)
+            | Problem::DrainStuck(_)
+            | Problem::RepairIndexIncomplete(_)
+            | Problem::RevocationsFull
+            | Problem::SessionsNearlyFull(_)
+            | Problem::AccessSecretLost => Some(Problem::CopiesUnchecked),
+            Problem::NoLeader
+            | Problem::Unreachable
+            | Problem::CertificateExpires(..)
+            | Problem::AuthorityExpires(_)
+            | Problem::FewMetadataNodes(_)
+            | Problem::SingleCopies
+            | Problem::SpaceLow
+            | Problem::QuotasNearlyFull(_)
+            | Problem::StorageNodesDraining(_)
+            | Problem::StorageNodesSlow(_)
+            | Problem::StorageDiskErrors(_)
+            | Problem::UpgradeNotFinalized(_) => None,
         }
     }
-}
-
-/// Returns the problems of a cluster that machines join by invitation. Other clusters have no `issuers`.
-pub fn joining_problems(
-    issuers: &[IssuerInfo],
-    can_sign: bool,
-    metadata_nodes: u64,
-    storage_hosts: u64,
-) -> Vec<Problem> {
-    let is_incomplete = metadata_nodes.min(storage_hosts) < MACHINES_MIN;
-    let problems = [
-        is_incomplete.then_some(Problem::Incomplete { metadata_nodes, storage_hosts }),
-        issuers.iter().find_map(|issuer| issuer.known_to).map(Problem::IssuerExposed),
-        (!can_sign).then_some(Problem::IssuerLost),
-    ];
-    problems.into_iter().flatten().filter(|_| !issuers.is_empty()).collect()
-}
-
-/// Returns the problems of acknowledgements, which need `quorum` by default. `hosts` is the number of hosts of all storage nodes, and
-/// `candidates` are the nodes that accept chunks now.
-pub fn write_problems(
-    settings: &ClusterSettings,
-    quorum: WriteQuorum,
-    hosts: usize,
-    candidates: &[PlacementCandidate],
-) -> impl Iterator<Item = Problem> + use<> {
-    let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
-    let problems = [
-        placement::check(candidates, quorum).err().map(Problem::UploadsRefused),
-        (1..quorum.copies.into()).contains(&hosts).then_some(Problem::FewHosts(hosts as u64)),
-        is_lowered.then_some(Problem::WriteDomainsLowered(settings.write_domains_max)),
-    ];
-    problems.into_iter().flatten()
 }
 
 impl ClusterSummary {
-    /// Adds the problems that follow from the other fields of the summary, and puts the worst problems first.
-    #[must_use]
-    pub fn diagnosed(mut self) -> ClusterSummary {
-        let faulty = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
-        self.problems.extend(self.metadata_troubled.iter().filter_map(faulty));
-        // Old metadata refuses all storage nodes. That they seem dead is no problem of its own.
-        if !self.problems.iter().any(|problem| matches!(problem, Problem::MetadataOutdated(_))) {
-            self.problems.extend(self.counted_problems());
-        }
-        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity()));
-        self
-    }
-
-    fn counted_problems(&self) -> Vec<Problem> {
-        let (repair, metadata) = (&self.repair, &self.metadata_troubled);
-        let diverged = metadata.iter().filter(|node| node.differs).count() as u64;
-        let degraded = metadata.iter().filter(|node| node.is_degraded()).count() as u64;
-        let storage = self.storage_troubled.iter().filter(|node| node.is_degraded()).count() as u64;
-        let last_copies = repair.lacking.0[1];
-        let below = repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_copies);
-        let counted = |number: u64, problem: fn(u64) -> Problem| (number > 0).then(|| problem(number));
-        let found = [
-            counted(self.unknown_bytes, |bytes| Problem::UnknownChunks(ByteCount(bytes))),
-            repair.swept.is_none().then_some(Problem::CopiesUnchecked),
-            counted(repair.chunks_unavailable, Problem::ChunksUnavailable),
-            counted(last_copies, Problem::ChunksWithLastCopy),
-            counted(below, Problem::ChunksUnderReplicated),
-            counted(degraded, Problem::MetadataNodesDegraded),
-            counted(diverged, Problem::MetadataNodesDiverged),
-            counted(storage, Problem::StorageNodesDegraded),
-        ];
-        found.into_iter().flatten().collect()
-    }
-
     /// Returns the severity of the worst problem, or `None` if the cluster is healthy.
     #[must_use]
     pub fn severity(&self) -> Option<Severity> {
@@ -225,5 +255,29 @@ impl ClusterSummary {
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.severity().is_none()
+    }
+
+    /// Returns true if the cluster has a problem of this kind.
+    #[must_use]
+    pub fn has(&self, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|problem| problem.kind() == kind)
+    }
+
+    /// Replaces the problems that a client whose newest format level is `level` cannot decode.
+    #[must_use]
+    pub fn limited_to(mut self, level: FormatLevel) -> ClusterSummary {
+        if level == FormatLevel::FIRST {
+            let (known, newer): (Vec<_>, Vec<_>) = self
+                .problems
+                .into_iter()
+                .partition(|problem| problem.clone().for_first_level().as_ref() == Some(problem));
+            self.problems = known;
+            for similar in newer.into_iter().filter_map(Problem::for_first_level) {
+                if !self.has(similar.kind()) {
+                    self.problems.push(similar);
+                }
+            }
+        }
+        self
     }
 }

@@ -1,18 +1,20 @@
-//! Decides whether a storage node can go into maintenance without making chunks or writes unavailable.
+//! Decides whether nodes can go into maintenance without making chunks, writes or the majority of the metadata nodes unavailable.
 //!
 //! Only nodes that are alive and active count as present. A node in maintenance may be switched off at any moment, and so may
-//! a draining node when its drain ends.
+//! a draining node when its drain ends. So may a metadata node, if all storage nodes of its host are in maintenance.
 
+use crate::health::{Majority, member_host};
 use crate::id::NodeId;
 use crate::location::Domains;
 use crate::quorum::{DomainShortage, Topology, WriteQuorum};
 use crate::refusal::Refusal;
 use crate::settings::ClusterSettings;
 use crate::unit::count;
-use crate::wire::metadata::{ChunkTotals, Health, NodeMode, StorageNodeInfo};
+use crate::wire::metadata::{ChunkTotals, Health, MetadataNodeInfo, NodeMode, StorageNodeInfo};
+use std::collections::BTreeSet;
 use std::fmt;
 
-/// What would be unavailable while a storage node is away.
+/// What would be unavailable while a node is away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaintenanceRisk {
     /// This many chunks have no copy on another present node.
@@ -26,6 +28,50 @@ pub enum MaintenanceRisk {
     },
     /// The other present nodes that accept chunks are in too few failure domains for such a write.
     Domains(DomainShortage),
+    /// The other present metadata nodes are no majority.
+    Majority(Majority),
+    /// The other present metadata nodes that have room on their disks are no majority, so uploads would be refused.
+    MetadataRoom(Majority),
+}
+
+/// Returns the metadata nodes that are on the host with the name `host`, or on a host whose storage nodes are all `chosen`.
+pub fn members_on_hosts(
+    members: &[MetadataNodeInfo],
+    storage: &[StorageNodeInfo],
+    host: Option<&str>,
+    chosen: impl Fn(&StorageNodeInfo) -> bool,
+) -> BTreeSet<NodeId> {
+    let hosts: Vec<_> = storage.iter().map(|node| (node.address.address.ip(), node.location.host.as_str())).collect();
+    let is_there = |member: &&MetadataNodeInfo| {
+        let mut beside =
+            storage.iter().filter(|node| node.address.address.ip() == member.address.address.ip()).peekable();
+        host == Some(&member_host(member.address, &hosts)) || beside.peek().is_some() && beside.all(&chosen)
+    };
+    members.iter().filter(is_there).map(|member| member.address.node).collect()
+}
+
+/// Returns one of the metadata nodes in `leaving` and what would be unavailable without them, or `None` if they may be away. The disks
+/// of the metadata nodes in `full` are nearly full.
+#[must_use]
+pub fn find_member_risk(
+    leaving: &BTreeSet<NodeId>,
+    members: &[MetadataNodeInfo],
+    storage: &[StorageNodeInfo],
+    full: &[NodeId],
+) -> Option<(NodeId, MaintenanceRisk)> {
+    // A node that does not work is not missed.
+    let needed = members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
+    let away = members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
+    let is_away = |node| leaving.contains(&node) || away.contains(&node);
+    let (votes, room) =
+        (Majority::without(members, is_away), Majority::without(members, |node| is_away(node) || full.contains(&node)));
+    // Uploads may be refused already, and the maintenance may be for the full disk.
+    let has_room_now = Majority::without(members, |node| full.contains(&node)).holds();
+    let risk = match votes.holds() {
+        false => Some(MaintenanceRisk::Majority(votes)),
+        true => (has_room_now && !room.holds()).then_some(MaintenanceRisk::MetadataRoom(room)),
+    };
+    risk.map(|risk| (needed.address.node, risk))
 }
 
 /// Returns what would be unavailable without `node`, or `None` if it may be away. `nodes` are all storage nodes, and
@@ -66,6 +112,19 @@ impl fmt::Display for MaintenanceRisk {
                 write!(f, "{} no copy on a node that is alive and active", count(chunks, "chunk has", "chunks have"))
             }
             MaintenanceRisk::Domains(shortage) => shortage.fmt(f),
+            MaintenanceRisk::Majority(Majority { left, needed }) => {
+                let needed = count(needed as u64, "metadata node", "metadata nodes");
+                write!(
+                    f,
+                    "the cluster would stop: a majority needs {needed}, and {left} would be working and not in maintenance"
+                )
+            }
+            MaintenanceRisk::MetadataRoom(Majority { left, needed }) => {
+                write!(
+                    f,
+                    "uploads would be refused: they need {needed} metadata nodes with free space, and {left} would be left"
+                )
+            }
             MaintenanceRisk::Writes { needed, left } => {
                 let needed = count(needed.into(), "storage node", "storage nodes");
                 write!(f, "a write needs {needed}, and only {left} would be alive, active and writable")

@@ -52,7 +52,7 @@ pub use blob::freed::{freed_blobs, listed_bytes};
 pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
-pub use cluster::access_key::{AddAccessKey, access_key};
+pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{Enrol, Enrolment, RecordHolder, host_of, nodes_of_host, nodes_without_host};

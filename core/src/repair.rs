@@ -13,6 +13,8 @@
 //! Copies on a draining node are live, but are replaced like lost ones, after those. Copies on a dead node in maintenance are
 //! not replaced while their chunk has a write quorum of live ones.
 //!
+//! A chunk whose copies are all on one host gets a further one on another host ([`ChunkFacts::is_confined`]).
+//!
 //! Repair only adds copies. The [`Balancer`] moves copies, and chooses surplus ones to delete. When a new copy is
 //! recorded, the record of the lost copy that it replaces is removed in the same log entry (`meta::receipt`).
 //!
@@ -27,6 +29,7 @@ mod lease;
 mod outbox;
 mod plan;
 mod scan_schedule;
+mod spread;
 mod stand_in;
 
 #[cfg(test)]
@@ -39,6 +42,7 @@ pub use lease::OrderLeases;
 pub use outbox::OrderOutbox;
 pub use plan::{ClusterView, RepairPlan, WaitReason, WaitingChunk, plan};
 pub use scan_schedule::{GroupScan, RecordedNeed, ScanCursor, ScanRange, ScanSchedule};
+pub use spread::{HostLayout, SpreadSummary};
 
 use crate::checksum::Digest;
 use crate::id::{BlobNumber, ChunkId, Epoch, GroupIndex, Incarnation, NodeId};

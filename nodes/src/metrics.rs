@@ -239,7 +239,7 @@ async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceArguments) 
     metrics.gauge("dfs_cluster_capacity_bytes", "Size of all alive storage nodes.", cluster.capacity_bytes);
     metrics.gauge("dfs_healthy", "1 if the leader reports no problem that needs an operator.", cluster.is_healthy());
     let family = metrics.family(Gauge, "dfs_problems", "1 for each kind of problem that the leader reports.");
-    let kinds = cluster.problems.iter().map(|problem| (problem.kind(), problem.severity().word()));
+    let kinds = cluster.problems.iter().map(|problem| (problem.kind().name(), problem.severity().word()));
     for (kind, level) in kinds.collect::<BTreeSet<_>>() {
         family.add(&[("kind", kind), ("level", level)], true);
     }

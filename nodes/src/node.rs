@@ -225,6 +225,7 @@ impl Opening<'_> {
             backups: BackupNodes::default(),
             entropy: world.entropy.clone(),
             ids: IdPool::default(),
+            full_quotas: Default::default(),
             events: EventLog::new(world.wall_clock.clone()),
         }))
     }

@@ -24,6 +24,7 @@ mod names;
 mod objects;
 mod operators;
 mod placement;
+mod problems;
 mod random_writes;
 mod repair;
 mod retirements;
@@ -135,6 +136,7 @@ impl Story {
             retirements::all(),
             placement::all(),
             hosts::all(),
+            problems::all(),
             stopping::all(),
             repair::all(),
             guards::all(),

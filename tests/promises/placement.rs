@@ -8,16 +8,24 @@ fn wait_for_output(cluster: &Cluster, arguments: &[&str], text: &str) {
     wait_until(text, || cluster.run(arguments).stdout.contains(text));
 }
 
+/// Adds a line to the settings of a node, and restarts it.
+pub fn restart_with(cluster: &Cluster, node: &str, line: &str) {
+    let settings = cluster.settings_file(node);
+    std::fs::write(&settings, format!("{}{line}\n", std::fs::read_to_string(&settings).unwrap())).unwrap();
+    cluster.launcher(&["restart", node]).succeeds();
+}
+
 /// Tests promises A95 and A99 (`docs/PROMISES.md`).
 #[test]
 fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     let cluster = Cluster::start(1, 4);
     cluster.run(&["settings", "set", "rebalance_mib_per_s=0"]).succeeds();
+    // Repair would move a copy at once if all were on one host.
+    restart_with(&cluster, "storage-3", "host = \"elm\"");
+    wait_for_output(&cluster, &["nodes"], "elm");
     cluster.run(&["drain", "storage-4", "--no-wait"]).succeeds();
     cluster.put_replicated("a", b"content");
-    let settings = cluster.settings_file("storage-4");
-    std::fs::write(&settings, std::fs::read_to_string(&settings).unwrap() + "zone = \"west\"\n").unwrap();
-    cluster.launcher(&["restart", "storage-4"]).succeeds();
+    restart_with(&cluster, "storage-4", "zone = \"west\"");
     cluster.run(&["drain", "storage-4", "--cancel"]).succeeds();
     wait_for_output(&cluster, &["fsck"], "1 misplaced");
     wait_for_output(&cluster, &["status"], "2 zones");

@@ -13,14 +13,13 @@ pub use renewer::{RenewalError, Renewer};
 
 use crate::identity::{Identity, IdentityStore};
 use crate::world::World;
+use dfs_core::health::EXPIRY_WARNING;
 use dfs_core::time::WallTime;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use x509_parser::time::ASN1Time;
 
-/// Certificates that expire within this time are reported.
-pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How often the certificate is read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the same warnings are repeated.

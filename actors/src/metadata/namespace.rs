@@ -22,6 +22,7 @@ mod location;
 mod object;
 mod operation;
 mod overview;
+mod problem;
 mod revocation;
 mod session;
 mod small_file;
@@ -29,6 +30,7 @@ mod upgrade;
 mod upload;
 mod usage;
 
+pub use problem::QuotaCount;
 pub use small_file::IdPool;
 
 use crate::metadata::event_log::EventLog;
@@ -43,20 +45,22 @@ use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus, Commit, CountCopies,
-    CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks, FindConflict,
-    FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted, ListEvents,
-    ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions, ListUploads,
-    ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory, Once, OpenEntry,
-    OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser, RenewSession, ReserveInodes,
-    ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNote, SetQuota, SetReplication, ShowGrants,
-    ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
+    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus, ClusterSummary,
+    Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks,
+    FindConflict, FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted,
+    ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions,
+    ListUploads, ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory,
+    Once, OpenEntry, OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser,
+    RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNote, SetQuota,
+    SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile,
+    TakeSnapshot, WhoAmI, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
+use futures_util::TryFutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use std::future::Future;
 
@@ -115,6 +119,8 @@ pub struct NamespaceArguments {
     pub entropy: Entropy,
     /// Blob numbers for small files.
     pub ids: IdPool,
+    /// The last count of the quotas that are nearly full.
+    pub full_quotas: QuotaCount,
     /// Records decisions for operators.
     pub events: EventLog,
 }
@@ -242,7 +248,11 @@ impl NamespaceArguments {
             }
             WhoLeads::METHOD => respond(inbound, |WhoLeads {}, _| async { Ok(raft.leadership()) }).await,
             ListNodes::METHOD => respond(inbound, |request, deadline| self.nodes(request, deadline)).await,
-            ClusterStatus::METHOD => respond(inbound, |ClusterStatus {}, deadline| self.overview(deadline)).await,
+            ClusterStatus::METHOD => {
+                let level = inbound.build.levels.newest;
+                let limited = move |summary: ClusterSummary| summary.limited_to(level);
+                respond(inbound, |ClusterStatus {}, deadline| self.overview(deadline).map_ok(limited)).await;
+            }
             NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
             ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
             ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,

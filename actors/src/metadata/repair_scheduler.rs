@@ -22,8 +22,8 @@ use announcer::Announcer;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
-    Balancer, ChunkExplanation, ClusterView, DegradedBlobs, GroupFacts, GroupScan, KnownNodes, NodeFacts, OrderLeases,
-    OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, assess, explain, plan,
+    Balancer, ChunkExplanation, ClusterView, DegradedBlobs, GroupFacts, GroupScan, HostLayout, KnownNodes, NodeFacts,
+    OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, SpreadSummary, assess, explain, plan,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
@@ -75,8 +75,8 @@ pub enum RepairMessage {
     /// These receipts (results of orders) of a storage node are now stored in the Raft log. The scheduler checks these
     /// chunks again.
     Recorded(NodeId, Vec<Receipt>),
-    /// Reply with the progress of repair.
-    Summary(RpcReplyPort<RepairSummary>),
+    /// Reply with the progress of repair, and with the spread of chunks over these hosts.
+    Summary(HostLayout, RpcReplyPort<(RepairSummary, SpreadSummary)>),
     /// Reply with the blobs that lack the most copies.
     Degraded(RpcReplyPort<DegradedBlobs>),
     /// Reply with an explanation of the chunk in these groups that is in the worst state. Only a leader replies.
@@ -136,12 +136,17 @@ impl RepairHandle {
         self.seat.ask(|alive| RepairMessage::Alive(node, alive), deadline).await
     }
 
-    /// Returns the progress of repair. The summary is empty if this metadata node is not the leader.
+    /// Returns the progress of repair, and the spread of chunks over the hosts of `layout`. The summary is empty if
+    /// this metadata node is not the leader.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn summary(&self, deadline: Instant) -> Result<RepairSummary, AskError> {
-        self.seat.ask(RepairMessage::Summary, deadline).await
+    pub async fn summary(
+        &self,
+        layout: HostLayout,
+        deadline: Instant,
+    ) -> Result<(RepairSummary, SpreadSummary), AskError> {
+        self.seat.ask(|port| RepairMessage::Summary(layout, port), deadline).await
     }
 
     /// Reports to the scheduler that these receipts (results of repair orders) of a storage node are now stored in the
@@ -233,6 +238,8 @@ impl RepairState {
         }
         progress.orders_failed += progress.leases.expire(&observation.nodes, now) as u64;
         progress.agenda.observe(&observation.nodes);
+        let hosts = observation.nodes.iter().map(|(node, facts)| (*node, facts.domains, facts.mode.stays()));
+        progress.agenda.observe_layout(HostLayout::new(hosts, observation.settings.write_domains_max));
         progress.outbox.observe(&observation.nodes);
         progress.balancer.observe(&observation.nodes, &observation.settings, &progress.leases, now);
         if progress.seen.as_ref().is_none_or(|seen| has_changed(seen, &observation)) {
@@ -281,9 +288,6 @@ impl RepairState {
         progress.reading = None;
         let (Some(seen), Some(found)) = (&progress.seen, round.found) else { return };
         let FoundGroups { groups, next, unindexed, movable } = found;
-        if let Some(page) = &round.page {
-            progress.agenda.read(page, next, now);
-        }
         if let Some((blob, group)) = unindexed.first() {
             let groups = unindexed.len();
             tracing::error!(groups, %blob, %group, "an index of the metadata lacks groups of chunks; please report this bug");
@@ -295,9 +299,14 @@ impl RepairState {
         }
         let mut needy = Vec::new();
         for group in groups {
-            let since = progress.backlog.note(&group, assess(&group, &seen.nodes), now);
-            needy.extend(since.map(|since| (group, since)));
+            let needs = assess(&group, &seen.nodes);
+            progress.agenda.note(&group, &needs);
+            needy.extend(progress.backlog.note(&group, needs, now).map(|since| (group, since)));
         }
+        if let Some(page) = &round.page {
+            progress.agenda.read(page, next, now);
+        }
+        let seeks_confined = progress.agenda.hurry_confined(&progress.backlog);
         let time = self.arguments.raft.cluster_time();
         let situation = ClusterView { nodes: &seen.nodes, listened: seen.listened, now, time };
         let mut plan = plan(&needy, &situation, &mut progress.leases);
@@ -326,7 +335,7 @@ impl RepairState {
         }
         // Losses that this leader does not know yet are read without a pause. Otherwise the next round starts when new
         // node health arrives.
-        if self.progress.agenda.is_urgent() || self.progress.page_of_moves().is_some() {
+        if seeks_confined || self.progress.agenda.is_urgent() || self.progress.page_of_moves().is_some() {
             self.read(me);
         }
     }
@@ -466,7 +475,10 @@ impl Actor for RepairScheduler {
             RepairMessage::Judge(receipts, judged) => drop(judged.send(state.judge(receipts))),
             RepairMessage::Alive(node, alive) => drop(alive.send(state.alive_without_copies_to(node))),
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
-            RepairMessage::Summary(summary) => drop(summary.send(state.summary())),
+            RepairMessage::Summary(layout, port) => {
+                let RepairProgress { agenda, backlog, .. } = &state.progress;
+                let _ = port.send((state.summary(), agenda.spread(&layout, backlog)));
+            }
             RepairMessage::Degraded(blobs) => drop(blobs.send(state.degraded_blobs())),
             RepairMessage::Explain(groups, port) => state.explain(&groups, port),
             RepairMessage::Deposed => state.progress = RepairProgress::default(),

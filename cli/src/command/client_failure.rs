@@ -4,6 +4,7 @@ use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use dfs_client::cluster::ClusterFileError;
 use dfs_client::{ClientError, ErrorKind};
+use dfs_core::health::RefusalCause;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
 use dfs_transport::exchange::CallError;
@@ -172,6 +173,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::CopiesPending { .. }) => "`dfs-cli status` shows what repair waits for",
         ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
             "run the same command again; only the lost chunks are sent again"
+        }
+        ClientError::Refused(refusal) if matches!(refusal.cause(), RefusalCause::Cluster(_)) => {
+            "if this lasts, `dfs-cli status` shows what is wrong with the cluster"
         }
         _ => return None,
     };

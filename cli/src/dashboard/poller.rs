@@ -114,7 +114,7 @@ async fn poll(world: &World, client: &Client, last: Option<&Snapshot>) -> Snapsh
     let described: MemberDescriptions =
         members.iter().filter_map(|member| Some((member.name.id, member.description.clone().ok()?))).collect();
     let certificates = nodes.certificates(&described);
-    let diagnosis = Diagnosis::of(&summary).with_certificates(admin.authority_expires(), certificates, at);
+    let diagnosis = Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
     Snapshot { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic }
 }

@@ -2,9 +2,11 @@
 
 use super::Admin;
 use crate::error::ClientError;
-use dfs_core::id::{NodeId, NodeName};
+use crate::joining::Joining;
+use dfs_core::health::Problem;
+use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
-use dfs_core::maintenance::{check_left, find_risk};
+use dfs_core::maintenance::{check_left, find_member_risk, find_risk, members_on_hosts};
 use dfs_core::name::FileName;
 use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
@@ -115,6 +117,76 @@ impl Admin {
             self.set_node_mode(node, mode).await?;
         }
         checked
+    }
+
+    /// Returns the metadata nodes on the host with the name `host`, and on the hosts of which `storage` has all storage nodes.
+    pub async fn members_beside(
+        &self,
+        host: Option<&str>,
+        storage: &[NodeId],
+    ) -> Result<BTreeSet<NodeId>, ClientError> {
+        let nodes = self.nodes().await?;
+        let mut found =
+            members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| storage.contains(&node.address.node));
+        // Only its keys show the name of a host without disks.
+        if host.is_some() {
+            let holders = match Joining(&self.0).holders().await {
+                Err(ClientError::Refused(Refusal::NotPermitted)) => Vec::new(),
+                holders => holders?,
+            };
+            let named = holders.iter().filter(|(_, holder)| holder.host.as_deref() == host);
+            found.extend(
+                named
+                    .filter_map(|(_, holder)| holder.node())
+                    .filter(|node| node.role == Role::Metadata)
+                    .map(|node| node.id),
+            );
+        }
+        found.retain(|node| nodes.metadata.iter().any(|member| member.address.node == *node));
+        Ok(found)
+    }
+
+    /// Puts all these `storage` nodes into maintenance for `time`, or none. The metadata nodes in `members` will be away with them.
+    ///
+    /// # Errors
+    /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable, or a node does not exist.
+    pub async fn begin_joint_maintenance(
+        &self,
+        storage: &[NodeId],
+        members: &BTreeSet<NodeId>,
+        time: Duration,
+    ) -> Result<(), ClientError> {
+        self.check_members(members).await?;
+        let (before, mut begun) = (self.nodes().await?.storage, Vec::new());
+        let begin = async {
+            for node in storage {
+                self.begin_maintenance(*node, time).await?;
+                begun.push(*node);
+            }
+            // Of two operators who do this at once, at least one sees the other's host now.
+            self.check_members(members).await
+        };
+        let outcome = begin.await;
+        for node in begun.into_iter().filter(|_| outcome.is_err()) {
+            self.set_node_mode(node, find(&before, node)?.mode).await?;
+        }
+        outcome
+    }
+
+    async fn check_members(&self, leaving: &BTreeSet<NodeId>) -> Result<(), ClientError> {
+        if leaving.is_empty() {
+            return Ok(());
+        }
+        let (nodes, mut full) = (self.nodes().await?, Vec::new());
+        for problem in self.status().await?.problems {
+            if let Problem::MetadataDisksFull(members) = problem {
+                full = members;
+            }
+        }
+        match find_member_risk(leaving, &nodes.metadata, &nodes.storage, &full) {
+            Some((node, risk)) => Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk }),
+            None => Ok(()),
+        }
     }
 
     async fn check_maintenance(&self, node: NodeId) -> Result<(), ClientError> {

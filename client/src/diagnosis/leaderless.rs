@@ -1,12 +1,13 @@
 //! Explains why a cluster has no metadata leader.
 
-use super::{Cause, Problem};
+use super::Problem;
+use dfs_core::health;
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::{Leadership, NodeDescription};
 
 pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> Problem {
     let problem = |message: String, advice: &str| Problem {
-        cause: Cause::NoLeader,
+        cause: health::Problem::NoLeader,
         message,
         advice: advice.to_owned(),
         command: None,

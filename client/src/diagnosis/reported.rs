@@ -1,16 +1,19 @@
-//! The words for each problem that the leader reports: what is wrong, and what to do.
+//! The words for each problem: what is wrong, and what to do.
 
-use super::{Cause, Problem};
-use dfs_core::health::{MACHINES_MIN, Problem as Reported};
+use super::Problem;
+use crate::report::rfc3339;
+use dfs_core::health::{MACHINES_MIN, Problem as Reported, ProblemKind, SPACE_LOW_PERCENT};
 use dfs_core::id::{NodeId, NodeName};
-use dfs_core::limit::REPLICATION_MAX;
-use dfs_core::repair::{RepairSummary, WaitReason};
+use dfs_core::limit::{REPLICATION_MAX, SESSIONS_MAX};
+use dfs_core::refusal::Refusal;
+use dfs_core::repair::WaitReason;
 use dfs_core::settings::write_quorum;
-use dfs_core::unit::count;
+use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNodeInfo, UnhealthyNode};
 
 /// A message names at most this many nodes.
 const NAMED_NODES_MAX: usize = 4;
+pub(super) const START_MEMBERS: &str = "start the metadata nodes; if they run, check their addresses and the network";
 const RECOVER: &str = "meta recover --help";
 const ROTATE: &str = "certs rotate --recovery-key recovery.key";
 
@@ -33,7 +36,7 @@ impl Remedy {
 
 pub(super) fn explain(problem: &Reported, summary: &ClusterSummary) -> Problem {
     let (message, Remedy { advice, command }) = words(problem, summary);
-    Problem { cause: Cause::Reported(problem.clone()), message, advice, command }
+    Problem { cause: problem.clone(), message, advice, command }
 }
 
 fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
@@ -59,8 +62,8 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("if you miss files, recover a newer backup; otherwise free the space").run("meta discard-unknown"),
         ),
         Reported::CopiesUnchecked => (
-            "the leader has not finished its search for missing copies".to_owned(),
-            advise("wait: it searches after each election, and after the death of a node"),
+            "the leader has not finished its search for missing and misplaced copies".to_owned(),
+            advise("wait: it searches after each election, the death of a node, and a change of the hosts"),
         ),
         Reported::ChunksUnavailable(chunks) => (
             format!("{at_least}{} cannot be read", count(*chunks, "chunk", "chunks")),
@@ -68,17 +71,13 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 .run("fsck --unavailable"),
         ),
         Reported::ChunksWithLastCopy(chunks) => {
-            (format!("{} only one live copy left", chunks_have(chunks)), missing_copies(&summary.repair))
+            (format!("{} only one live copy left", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::ChunksUnderReplicated(chunks) => {
-            (format!("{} too few copies", chunks_have(chunks)), missing_copies(&summary.repair))
+            (format!("{} too few copies", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::StorageDisksHang(nodes) => {
-            let remedy = advise("check the disk, or drain the node");
-            let remedy = match nodes.first() {
-                Some(node) => remedy.run(format!("drain {}", NodeName::storage(*node))),
-                None => remedy,
-            };
+            let remedy = about_first(nodes, "check the disk, or drain the node", "drain");
             (format!("the disk of {} does not respond", storage_names(nodes)), remedy)
         }
         Reported::NoRoomForBackup(nodes) => (
@@ -92,17 +91,11 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 count(*nodes, "metadata node has", "metadata nodes have"),
                 member_names(summary, |node| node.differs)
             ),
-            advise(
-                "move the data directory of such a node aside, keep it, and run `dfs-cli disks replace NODE` on its \
-                 machine (without the service: --join)",
-            ),
+            advise("it is usually rebuilt from the leader within a minute; otherwise its log says what it waits for"),
         ),
         Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
         Reported::StorageNodesDegraded(_) => degraded_storage(summary),
-        Reported::UploadsRefused(reason) => (
-            format!("uploads cannot be acknowledged: {reason}"),
-            advise("start the storage nodes that are down, free space or add nodes; see their state").run("nodes"),
-        ),
+        Reported::UploadsRefused(reason) => (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary)),
         Reported::FewHosts(1) => (
             "all storage nodes are on one host: files survive the loss of a disk, but not of the host".to_owned(),
             advise("for production, add storage nodes on other hosts"),
@@ -138,7 +131,139 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("raise the setting when enough hosts are back")
                 .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
         ),
+        Reported::NoLeader => ("the metadata nodes have no leader".to_owned(), advise("start those that are down")),
+        Reported::Unreachable => ("no metadata node responds".to_owned(), advise(START_MEMBERS)),
+        Reported::CertificateExpires(node, expires) => (
+            format!("the certificate of {node} is valid only until {}", rfc3339(*expires)),
+            advise("renew the certificates; running nodes load them by themselves").run("certs renew --help"),
+        ),
+        Reported::AuthorityExpires(expires) => (
+            format!("the certificate of the authority is valid only until {}", rfc3339(*expires)),
+            advise("create a new authority, issue all certificates again and restart all nodes").run("certs ca --help"),
+        ),
+        Reported::ChunksOnOneHost(chunks) => {
+            (format!("{} all copies on one host", chunks_have(chunks)), missing_copies(summary))
+        }
+        Reported::MajorityOnOneHost(host) => (
+            format!("the cluster stops without the host {host}, because the metadata nodes elsewhere are no majority"),
+            advise("add a metadata node on another host, and then remove one of this host").run("meta --help"),
+        ),
+        Reported::NoRecentBackup => (
+            match summary.backup_age_ms {
+                Some(age_ms) => format!("the latest backup of the metadata is {} old, and freeing space needs a newer one", rough_time(age_ms)),
+                None => "no storage node reports a backup of the metadata, and freeing space needs one".to_owned(),
+            },
+            advise("if this lasts, read the logs of the storage nodes, and check `backups` in their data directories; save one yourself")
+                .run("meta backup metadata.backup"),
+        ),
+        Reported::MetadataDisksFull(nodes) => (
+            format!("the disk of {} is nearly full", metadata_names(nodes)),
+            advise("make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full"),
+        ),
+        Reported::StorageDisksFull(nodes) => (format!("the disk of {} is full", storage_names(nodes)), free_space(summary)),
+        Reported::MetadataNodesBehind(nodes) => (
+            format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
+            advise("check its disk and its network; see the progress").run("nodes"),
+        ),
+        Reported::DrainStuck(reason) => (format!("a drain cannot continue: {reason}"), stuck_drain(summary)),
+        Reported::RepairIndexIncomplete(groups) => (
+            format!("an index of the metadata lacks {}, so missing copies are found late", count(*groups, "group of chunks", "groups of chunks")),
+            advise("this is a bug: keep the log of the metadata leader, and report it"),
+        ),
+        Reported::RevocationsFull => (
+            "the revocation list is full, so no key can be revoked and no user removed".to_owned(),
+            advise("create a new authority, and issue all certificates again").run("certs ca --help"),
+        ),
+        Reported::SessionsNearlyFull(sessions) => (
+            format!("{sessions} of {SESSIONS_MAX} sessions are in use, so mounts may get no locks"),
+            advise("end the sessions that are not needed; list them").run("locks"),
+        ),
+        Reported::AccessSecretLost => (
+            "a recovery has lost the secret behind S3 access keys, so they are refused".to_owned(),
+            advise("revoke the keys and create new ones, or import the exported secret").run("s3 secret import s3.secret"),
+        ),
+        Reported::FewMetadataNodes(nodes) => (
+            format!("the cluster has only {}, and stops without any of them", count(*nodes, "metadata node", "metadata nodes")),
+            advise(format!("for production, run {MACHINES_MIN} metadata nodes on different hosts")),
+        ),
+        Reported::SingleCopies => (
+            "files with a single copy are lost with its disk".to_owned(),
+            advise("if that is not intended, give them more copies").run("replication --help"),
+        ),
+        Reported::SpaceLow => (format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"), free_space(summary)),
+        Reported::QuotasNearlyFull(quotas) => (
+            format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
+            advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
+        ),
+        Reported::StorageNodesDraining(nodes) => (
+            format!("the drain of {} is in progress, or the removal after it is missing", storage_names(nodes)),
+            about_first(nodes, "remove a drained node, so that freeing space does not wait for it; see what is left", "why"),
+        ),
+        Reported::StorageNodesSlow(nodes) => (
+            format!("other nodes report {} as slow", storage_names(nodes)),
+            about_first(nodes, "check the disk and the network; see the reports", "nodes"),
+        ),
+        Reported::StorageDiskErrors(nodes) => (
+            format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes)),
+            about_first(nodes, "repair replaces the copies; replace the disk if it happens again; see the details", "why"),
+        ),
+        Reported::UpgradeNotFinalized(level) => (
+            format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
+            advise("finalize the upgrade when all nodes have the new release; see which do").run("upgrade status"),
+        ),
     }
+}
+
+/// Returns advice whose command is `verb` with the first of these storage nodes.
+fn about_first(nodes: &[NodeId], advice: &str, verb: &str) -> Remedy {
+    match nodes.first() {
+        Some(node) => advise(advice).run(format!("{verb} {}", NodeName::storage(*node))),
+        None => advise(advice),
+    }
+}
+
+fn rough_time(time_ms: u64) -> String {
+    match time_ms / 60_000 {
+        minutes @ ..120 => count(minutes, "minute", "minutes"),
+        minutes => count(minutes / 60, "hour", "hours"),
+    }
+}
+
+/// Returns what frees space on storage nodes. The command only lists, because advice never destroys data.
+fn free_space(summary: &ClusterSummary) -> Remedy {
+    let add = "add a disk with `dfs-cli disks add`";
+    let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
+        (bytes @ 1.., Some(wait)) => format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes)),
+        (0, _) | (_, None) => String::new(),
+    };
+    match summary.restorable_bytes {
+        0 => advise(format!("{pending}{add}, or delete files and `dfs-cli purge` them; see what uses the space"))
+            .run("du"),
+        bytes => {
+            let deleted = ByteCount(bytes);
+            advise(format!("{pending}{add}, or `dfs-cli purge` deleted files, which take {deleted}; list them"))
+                .run("list --deleted")
+        }
+    }
+}
+
+fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
+    if *reason == Refusal::MetadataFull {
+        advise(
+            "make room on the disks of the metadata nodes, and start those that are down; reads and deletes still work",
+        )
+    } else if matches!(reason, Refusal::DisksFull { .. }) {
+        free_space(summary)
+    } else {
+        advise("start the storage nodes that are down, or add nodes; see their state").run("nodes")
+    }
+}
+
+fn stuck_drain(summary: &ClusterSummary) -> Remedy {
+    if summary.has(ProblemKind::StorageDisksFull) {
+        return free_space(summary);
+    }
+    advise("start the storage nodes that are down, add one, or cancel the drain; see their state").run("nodes")
 }
 
 fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
@@ -157,10 +282,17 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
 }
 
 /// Returns what helps the chunks with too few copies. The reason for which most of them are stuck decides.
-fn missing_copies(repair: &RepairSummary) -> Remedy {
+fn missing_copies(summary: &ClusterSummary) -> Remedy {
     let is_lost = |reason| matches!(reason, WaitReason::NoCopyLeft | WaitReason::LastCopyBad);
-    let stuck = repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
-    let advice = match stuck.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason) {
+    let stuck = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
+    let reason = stuck.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
+    let is_all_up = summary.storage_alive == summary.storage_nodes;
+    let needs_room = reason.map_or(summary.repair.copies_under_way == 0, |reason| reason != WaitReason::NoSource);
+    if summary.has(ProblemKind::StorageDisksFull) && is_all_up && needs_room {
+        let remedy = free_space(summary);
+        return Remedy { advice: format!("disks are full, and repair needs room: {}", remedy.advice), ..remedy };
+    }
+    let advice = match reason {
         None => "wait for repair, and stop no other node".to_owned(),
         Some(WaitReason::Maintenance) => "start the node that is in maintenance, or end its maintenance".to_owned(),
         Some(reason @ WaitReason::NoSource) => format!("{reason}: start them"),
@@ -201,13 +333,13 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
 
 /// Names the degraded storage nodes. The advice is for the first, which is the worst.
 fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
-    let nodes: Vec<&UnhealthyNode> = summary.storage_troubled.iter().filter(|node| node.is_degraded()).collect();
+    let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
     let name = |node: &UnhealthyNode| NodeName::storage(node.address.node);
     let state = |node: &UnhealthyNode| match node.health {
         Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
         Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
         _ if node.unreachable.is_some() => ("is unreachable for other nodes", "check its network and firewall"),
-        _ => ("is read-only", "its disk is full or has failed: make room or replace it"),
+        _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
     };
     let message = list(nodes.iter().map(|node| format!("{} {}", name(node), state(node).0)).collect());
     let more = if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
@@ -221,6 +353,10 @@ fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
 
 fn storage_names(nodes: &[NodeId]) -> String {
     list(nodes.iter().map(|node| NodeName::storage(*node).to_string()).collect())
+}
+
+fn metadata_names(nodes: &[NodeId]) -> String {
+    list(nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect())
 }
 
 fn member_names(summary: &ClusterSummary, is_listed: fn(&MetadataNodeInfo) -> bool) -> String {

@@ -43,6 +43,6 @@ pub struct ProblemReport {
 impl From<&Problem> for ProblemReport {
     fn from(problem: &Problem) -> ProblemReport {
         let Problem { cause, message, advice, command } = problem.clone();
-        ProblemReport { kind: cause.kind(), severity: cause.severity().word(), message, advice, command }
+        ProblemReport { kind: cause.kind().name(), severity: cause.severity().word(), message, advice, command }
     }
 }

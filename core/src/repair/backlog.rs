@@ -8,6 +8,7 @@
 //! groups that have been due longest.
 
 use super::plan::WaitReason;
+use super::spread::CONFINED_LIKE_LIVE;
 use super::{FileStatus, GroupFacts, GroupId, KnownNodes};
 use crate::limit::{
     DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX,
@@ -21,12 +22,14 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupNeeds {
     /// The lowest number of live copies among the chunks that need new copies and have at least one live copy. Absent if
-    /// there is no such chunk.
+    /// there is no such chunk. A confined chunk counts as one with two copies.
     pub fewest_live: Option<u32>,
     /// Number of chunks in the group with fewer live copies than they should have.
     pub chunks_below: u32,
     /// Number of chunks in the group without a live copy.
     pub chunks_unavailable: u32,
+    /// Number of chunks in the group that are confined to one host.
+    pub chunks_confined: u32,
     /// The chunks of `chunks_below`, by their number of live copies.
     pub lacking: LackingChunks,
     /// Number of missing copies of the group's chunks.
@@ -105,7 +108,10 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
                 assessment.bytes_to_copy += bytes;
             }
         }
-        if live > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
+        let is_confined = chunk.is_confined(group.replication, nodes);
+        assessment.chunks_confined += u32::from(is_confined);
+        if is_confined || live > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
+            let live = if is_confined { CONFINED_LIKE_LIVE } else { live };
             assessment.fewest_live = Some(assessment.fewest_live.map_or(live, |fewest| fewest.min(live)));
         }
         let mut live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
@@ -134,6 +140,8 @@ pub struct RepairBacklog {
     unverified: usize,
     /// Number of groups that have a chunk without a live copy.
     unreadable: usize,
+    /// Number of chunks that are confined to one host.
+    confined: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -170,6 +178,12 @@ impl RepairBacklog {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.groups.len() >= REPAIR_BACKLOG_MAX
+    }
+
+    /// Returns the number of chunks in the backlog that are confined to one host.
+    #[must_use]
+    pub fn confined(&self) -> u64 {
+        self.confined
     }
 
     /// Adds a group to the backlog, or updates the repair that it needs. Returns the time when the group was first
@@ -211,6 +225,7 @@ impl RepairBacklog {
         let rank = entry.rank();
         self.unverified += usize::from(rank == Urgency::Unverified);
         self.unreadable += usize::from(entry.is_unreadable());
+        self.confined += u64::from(entry.needs.chunks_confined);
         self.ranks.insert((rank, place));
         self.groups.insert(place, entry);
     }
@@ -219,6 +234,7 @@ impl RepairBacklog {
         let entry = self.groups.remove(&place)?;
         self.unverified -= usize::from(entry.rank() == Urgency::Unverified);
         self.unreadable -= usize::from(entry.is_unreadable());
+        self.confined -= u64::from(entry.needs.chunks_confined);
         self.ranks.remove(&(entry.rank(), place));
         Some(entry)
     }

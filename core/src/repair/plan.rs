@@ -1,6 +1,7 @@
 //! The repair planner: a pure function that decides which copies to make and which to check.
 
 use super::lease::NodeWorkload;
+use super::spread::CONFINED_LIKE_LIVE;
 use super::stand_in::{StandInRule, has_plenty_of_room};
 use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, OrderLeases};
 use crate::id::{ChunkId, Incarnation, NodeId};
@@ -150,7 +151,7 @@ impl RepairPlan {
     }
 }
 
-/// A chunk with missing copies.
+/// A chunk with missing copies. A confined chunk misses one on another host.
 struct ChunkNeed<'g> {
     chunk: &'g ChunkFacts,
     live: u32,
@@ -223,6 +224,8 @@ fn need<'g>(
     let live = chunk.live(situation.nodes);
     let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(situation.nodes)));
     let removed = group.purpose == FileStatus::Removed;
+    let only_spreads = missing == 0 && chunk.is_confined(group.replication, situation.nodes);
+    let missing = missing.max(only_spreads.into());
     if missing == 0 || removed && live == 0 {
         return None;
     }
@@ -233,6 +236,8 @@ fn need<'g>(
     let unplanned = missing.saturating_sub(returning).saturating_sub(u32::try_from(under_way).unwrap_or(u32::MAX));
     let wait = if !situation.listened {
         Some(WaitReason::Listening)
+    } else if only_spreads {
+        (under_way > 0).then_some(WaitReason::UnderWay)
     } else if is_moving(group.purpose, situation.time) && has_quorum && chunk.all_stay(situation.nodes) {
         Some(WaitReason::UploadUnderWay)
     } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) {
@@ -248,14 +253,15 @@ fn need<'g>(
     } else {
         None
     };
+    let waited = situation.now.saturating_sub(since);
     Some(ChunkNeed {
         chunk,
-        live,
+        live: if only_spreads { CONFINED_LIKE_LIVE } else { live },
         removed,
         needs_one: missing == 1,
         missing: if unplanned == 0 { missing } else { unplanned },
         wait,
-        stand_ins: StandInRule { replication: group.replication, hosts, waited: situation.now.saturating_sub(since) },
+        stand_ins: StandInRule { replication: group.replication, hosts, waited, only_spreads },
     })
 }
 
@@ -287,7 +293,8 @@ fn next_copy(
     }
     let source = source(chunk, situation, leases)?;
     let target = target(chunk, stand_ins, situation, leases)?;
-    let (replaces, reason) = replaced(chunk, situation, leases);
+    let (replaces, reason) =
+        if stand_ins.only_spreads { (None, CopyReason::Misplaced) } else { replaced(chunk, situation, leases) };
     let replaces = replaces.filter(|_| needs_one || reason != CopyReason::Drain);
     order_copy(chunk, (source, target), (replaces, reason), situation, leases)
 }

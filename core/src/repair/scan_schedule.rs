@@ -6,8 +6,10 @@
 //!
 //! In addition, the leader slowly scans all groups. This is an audit: it finds missing index entries, which are bugs. It
 //! also finds copies to check again because their node has restarted.
+//!
+//! While chunks may be confined to one host, the leader also searches all groups for them, until a whole search finds none.
 
-use super::KnownNodes;
+use super::{GroupFacts, GroupNeeds, HostLayout, KnownNodes, RepairBacklog, SpreadSummary};
 use crate::id::NodeId;
 use crate::limit::{AUDIT_PAUSE_MS, SWEEP_PAUSE_MS};
 use crate::wire::metadata::Health;
@@ -26,6 +28,8 @@ pub enum ScanRange {
     Needing(RecordedNeed),
     /// All groups.
     All,
+    /// All groups too, because no index has those with chunks that are confined to one host.
+    Confined,
 }
 
 /// The repair that a group of chunks needs according to its own record, whatever has happened to the nodes.
@@ -61,6 +65,12 @@ pub struct ScanSchedule {
     generations: BTreeMap<NodeId, u32>,
     /// Number of pages that were read.
     pages: u64,
+    /// The hosts at the last call of [`ScanSchedule::observe_layout`].
+    layout: HostLayout,
+    /// True if a confined chunk was read since the scan of [`ScanRange::Confined`] last began.
+    found_confined: bool,
+    /// Whether a file with one copy was read during the last audit, and during the present one.
+    found_single: [bool; 2],
 }
 
 /// The progress of one scan, which starts again after its end.
@@ -79,7 +89,7 @@ struct ScanProgress {
 impl ScanRange {
     /// Returns true if chunks with too few copies are found by this scan.
     fn finds_losses(self) -> bool {
-        !matches!(self, ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All)
+        !matches!(self, ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All | ScanRange::Confined)
     }
 }
 
@@ -88,7 +98,14 @@ impl Default for ScanSchedule {
         let needs = [RecordedNeed::Copies, RecordedNeed::Checks].map(ScanRange::Needing);
         let ranges = needs.into_iter().chain([ScanRange::OnReplacedStores, ScanRange::All]);
         let scans = ranges.map(|range| (range, ScanProgress::default())).collect();
-        ScanSchedule { scans, generations: BTreeMap::new(), pages: 0 }
+        ScanSchedule {
+            scans,
+            generations: BTreeMap::new(),
+            pages: 0,
+            layout: HostLayout::default(),
+            found_confined: false,
+            found_single: [false; 2],
+        }
     }
 }
 
@@ -107,6 +124,43 @@ impl ScanSchedule {
             self.scans.insert(ScanRange::OnReplacedStores, ScanProgress { number, ..ScanProgress::default() });
         }
         self.generations = nodes.iter().map(|(node, facts)| (*node, facts.generation)).collect();
+    }
+
+    /// Starts the search for confined chunks again if the change of the layout may have confined some.
+    pub fn observe_layout(&mut self, layout: HostLayout) {
+        if layout.may_have_confined(&self.layout) {
+            let number = self.scans.get(&ScanRange::Confined).map_or(0, |scan| scan.number + 1);
+            self.scans.insert(ScanRange::Confined, ScanProgress { number, ..ScanProgress::default() });
+        }
+        self.layout = layout;
+    }
+
+    /// Records what a group needs. Call this for the groups of a page before [`ScanSchedule::read`].
+    pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
+        self.found_single[1] |= group.replication == 1 && group.is_stored();
+        if needs.chunks_confined > 0 {
+            // The backlog may drop the group, and no index would find it again.
+            self.scans.entry(ScanRange::Confined).or_default();
+            self.found_confined = true;
+        }
+    }
+
+    /// Makes the search for confined chunks due if this is its first pass, or if repair has none to work on. Returns true if so.
+    /// The caller then reads the next page without a pause.
+    pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
+        let is_idle = backlog.confined() == 0 && !backlog.is_full();
+        let search = self.scans.get_mut(&ScanRange::Confined).filter(|search| search.ended.is_none() || is_idle);
+        search.map(|search| search.due = Duration::ZERO).is_some()
+    }
+
+    /// Returns what is known about the spread of chunks. `layout` is the present one, which may not have been observed yet.
+    #[must_use]
+    pub fn spread(&self, layout: &HostLayout, backlog: &RepairBacklog) -> SpreadSummary {
+        SpreadSummary {
+            confined: backlog.confined(),
+            is_checked: !self.scans.contains_key(&ScanRange::Confined) && !layout.may_have_confined(&self.layout),
+            has_single_copies: self.found_single.contains(&true),
+        }
     }
 
     /// Returns true if a scan that finds missing copies has never reached its end. The caller then reads the next page
@@ -142,10 +196,16 @@ impl ScanSchedule {
         };
         progress.due = now + Duration::from_millis(pause_ms);
         progress.turn = self.pages;
-        if next.is_none() {
-            progress.ended = Some(now);
-        }
         progress.after = next;
+        if progress.after.is_some() {
+            return;
+        }
+        progress.ended = Some(now);
+        if page.range == ScanRange::All {
+            self.found_single = [self.found_single[1], false];
+        } else if page.range == ScanRange::Confined && !std::mem::take(&mut self.found_confined) {
+            self.scans.remove(&ScanRange::Confined);
+        }
     }
 
     /// Returns a time after which all groups that can miss copies were read. Returns `None` if some were not read yet,

@@ -20,6 +20,8 @@ pub(super) struct StandInRule {
     pub hosts: usize,
     /// How long the chunk has been waiting for repair.
     pub waited: Duration,
+    /// True if the chunk lacks no copy but one on another host, so that a stand-in would not help.
+    pub only_spreads: bool,
 }
 
 impl StandInRule {
@@ -30,6 +32,9 @@ impl StandInRule {
 
     /// Returns why `chunk` cannot get a stand-in on any node now, if there is a reason.
     pub fn wait(self, chunk: &ChunkFacts, taken: &[Domains], nodes: &KnownNodes) -> Option<WaitReason> {
+        if self.only_spreads {
+            return Some(WaitReason::NoTarget);
+        }
         let live = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
         let live = live.filter_map(|copy| Some(nodes.get(&copy.node)?.domains));
         let with_draining: Vec<Domains> = live.chain(taken.iter().copied()).collect();

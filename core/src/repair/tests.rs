@@ -7,6 +7,7 @@ mod outbox;
 mod plan;
 mod property;
 mod scan_schedule;
+mod spread;
 mod stand_in;
 
 use super::*;

@@ -233,6 +233,18 @@ impl RaftHandle {
         self.introductions.check_space().await
     }
 
+    /// Returns true if [`RaftHandle::check_space`] succeeds according to the last reports of the members.
+    #[must_use]
+    pub fn has_space(&self) -> bool {
+        self.introductions.has_space()
+    }
+
+    /// Returns the metadata nodes whose disks are nearly full according to their last reports.
+    #[must_use]
+    pub fn full_members(&self) -> Vec<NodeId> {
+        self.introductions.full_members()
+    }
+
     /// Creates a cluster of the metadata nodes `members`. They must be running, and must not belong to a cluster. After
     /// [`InitialiseError::NoResponse`] or [`InitialiseError::NoMajority`], retry on the same node.
     ///

@@ -103,7 +103,13 @@ impl Introductions {
         if self.has_space() { Ok(()) } else { Err(Refusal::MetadataFull) }
     }
 
-    fn has_space(&self) -> bool {
+    /// Returns the members whose disks were nearly full at the last check.
+    pub(super) fn full_members(&self) -> Vec<NodeId> {
+        let members = self.local.members().0.into_iter().map(|member| member.id.node);
+        members.filter(|node| self.full_disks.contains(*node)).collect()
+    }
+
+    pub(super) fn has_space(&self) -> bool {
         let (mut voters, _) = self.local.members();
         voters.retain(|member| member.votes);
         let is_full = |member: &&MemberView| self.full_disks.contains(member.id.node);

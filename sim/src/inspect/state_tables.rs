@@ -30,6 +30,8 @@ pub struct StateTables {
     pub skipped: Vec<Range<BlobNumber>>,
     /// The setting of this name, if the cluster is initialised.
     pub write_domains_max: Option<u64>,
+    /// Likewise.
+    pub backup_interval_ms: Option<u64>,
     /// The ids of files by directory and name.
     pub file_entries: BTreeMap<(InodeId, NameBytes), InodeId>,
     /// The ids of directories by parent directory and name.
@@ -228,6 +230,7 @@ impl StateTables {
         match record(key, value)? {
             Some(StateRecord::Cluster((), cluster)) => {
                 self.write_domains_max = exists.then_some(cluster.settings.write_domains_max);
+                self.backup_interval_ms = exists.then_some(cluster.settings.backup_interval_ms);
                 self.skipped = if exists { cluster.skipped } else { Vec::new() };
             }
             Some(StateRecord::Counters((), counters)) => {

@@ -131,6 +131,16 @@ impl Stage<'_> {
         self.change("keep the holes of", nodes, keep).await;
     }
 
+    /// From now on, these storage nodes cannot store backups of the metadata: a directory has the name of their temporary file.
+    pub async fn block_backups(&self, nodes: Nodes) {
+        let block = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(node)?.disk().mount();
+            eventually(async || disk.create_directory("backups/unfinished.tmp").ok()).await?;
+            Ok(disk.sync_directory("backups")?)
+        };
+        self.change("block the backups of", nodes, block).await;
+    }
+
     /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.
     pub async fn leave_room(&self, nodes: Nodes, bytes: u64) {
         sleep(SPARE_FILE_DELAY).await;

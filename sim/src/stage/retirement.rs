@@ -47,6 +47,21 @@ impl<'s> Stage<'s> {
         self.step(format_args!("the drain waits for {names:?}"), are_named).await;
     }
 
+    /// Asks for the maintenance of the host of a metadata node. Requires an error that contains `words`, or else none.
+    pub async fn ask_for_reboot(&self, member: Nodes, words: Option<&str>) {
+        let asked = async {
+            let (node, admin) = (self.find(member).await?[0], self.observer().admin());
+            let host = self.cluster().machine(node)?.address().to_string();
+            let members = admin.members_beside(Some(&host), &[]).await?;
+            let error =
+                admin.begin_joint_maintenance(&[], &members, MAINTENANCE).await.err().map(|error| error.to_string());
+            let is_expected =
+                error.as_ref().map(|error| words.is_some_and(|words| error.contains(words))) == words.map(|_| true);
+            require(members.iter().eq([&node.id]) && is_expected, || format!("for {members:?}: {error:?}"))
+        };
+        self.step(format_args!("ask for the reboot of {member:?}"), asked).await;
+    }
+
     /// Asks for the maintenance of all these nodes at once. Requires that at most `granted_max` get it, and that the others are
     /// refused with an error that contains `words`. Without `words`, all must get it.
     pub async fn ask_for_maintenance(&self, nodes: Nodes, granted_max: usize, words: Option<&str>) {

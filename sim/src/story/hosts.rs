@@ -35,7 +35,7 @@ pub(super) fn all() -> Vec<Story> {
 }
 
 fn has(status: &ClusterSummary, kind: &str) -> bool {
-    status.problems.iter().any(|problem| problem.kind() == kind)
+    status.problems.iter().any(|problem| problem.kind().name() == kind)
 }
 
 async fn host_lost(stage: &Stage<'_>) {

@@ -32,7 +32,7 @@ pub(super) async fn roles(stage: &Stage<'_>) -> [Nodes; 3] {
 
 /// Returns true if the status has a problem of this kind.
 pub(super) fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
-    status.problems.iter().any(|problem| problem.kind() == kind)
+    status.problems.iter().any(|problem| problem.kind().name() == kind)
 }
 
 async fn expect_second_process(stage: &Stage<'_>) {

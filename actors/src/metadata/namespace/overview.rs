@@ -1,15 +1,16 @@
 //! Serves requests about the state of the cluster and its nodes.
 
 use super::NamespaceArguments;
+use super::problem::ClusterNodes;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::capacity::{self, NodeSpace, UsableSpace};
-use dfs_core::health::{self, Problem};
+use dfs_core::health;
 use dfs_core::limit::{NODES_PAGE_MAX, TROUBLED_NODES_MAX};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::location::Domains;
 use dfs_core::meta::{self, Access, Caller, NodeRecord, StateError, StorageNodes};
-use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
+use dfs_core::repair::HostLayout;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
@@ -19,9 +20,6 @@ use dfs_core::wire::metadata::{
 };
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
-
-/// A backup of the metadata counts as recent for twice the interval between backups, and for this time in addition.
-const BACKUP_LATE_MS: u64 = 2 * 60 * 1000;
 
 impl NamespaceArguments {
     fn metadata_nodes(&self) -> Vec<MetadataNodeInfo> {
@@ -139,28 +137,15 @@ impl NamespaceArguments {
         let in_state = |health| count(storage.iter().filter(|node| node.health == health).count());
         let beating = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
         let backup_ages = || beating().filter_map(|load| load.backup_age_ms);
-        let recent_ms = settings.backup_interval_ms.saturating_mul(2).saturating_add(BACKUP_LATE_MS);
         let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
-        let mut problems = Vec::new();
-        problems.extend(totals.history.outdated_by.map(Problem::MetadataOutdated));
-        let refusing = self.endpoint.newer_storage_nodes();
-        let refusing = registered.iter().filter(|record| refusing.contains(&record.node)).count() as u64;
-        problems.extend((refusing > 0).then_some(Problem::HistoryRefused(refusing)));
-        let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
-        let quorum = WriteQuorum::new(settings.replication, totals.topology, &settings);
-        problems.extend(health::write_problems(&settings, quorum, totals.topology.hosts(), &candidates));
-        let issuers =
-            self.raft.read_local(|view| meta::issuers(view).map(|all| (all, meta::signing_issuer(view).is_ok())));
-        let ((issuers, can_sign), hosts) = (issuers.await?, self.raft.storage_nodes().staying_hosts());
-        problems.extend(health::joining_problems(&issuers, can_sign, metadata.len() as u64, hosts as u64));
-        if cluster.history.number() > 0 {
-            let lost = self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
-            problems.extend((!lost.is_empty()).then_some(Problem::KeysUnknown(lost)));
-        }
+        let known = self.raft.storage_nodes();
+        let hosts = registered.iter().map(|record| (record.node, known.domains(record.node), record.mode.stays()));
+        let (repair, spread) =
+            self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
+        let nodes = ClusterNodes { metadata: &metadata, registered: &registered, status: &storage };
+        let problems = self.problems(nodes, spread, deadline).await?;
         let (capacity_bytes, available_bytes, usable) =
-            space(&self.raft.storage_nodes(), registered.iter().zip(&storage), settings.replication);
-        let alive = registered.iter().zip(&storage).filter(|(_, status)| status.health == Health::Alive);
-        problems.extend(Problem::of_disks(alive.filter_map(|(record, status)| Some((record.node, status.load?)))));
+            space(&known, registered.iter().zip(&storage), settings.replication);
         let summary = ClusterSummary {
             problems,
             domains: Domains::count(&domains),
@@ -173,7 +158,7 @@ impl NamespaceArguments {
             term: leadership.term,
             applied: leadership.applied,
             cluster_time: self.raft.cluster_time(),
-            backups: count(backup_ages().filter(|age_ms| *age_ms < recent_ms).count()),
+            backups: count(backup_ages().filter(|age_ms| health::is_backup_recent(*age_ms, &settings)).count()),
             backup_age_ms: backup_ages().min(),
             metadata_nodes: count(metadata.len()),
             metadata_responding: count(metadata.iter().filter(|node| node.replicates()).count()),
@@ -202,7 +187,7 @@ impl NamespaceArguments {
             pending_copies: beating().map(|load| load.pending_copies).sum(),
             chunks: totals.chunks,
             traffic: self.watcher.traffic(deadline).await?,
-            repair: self.repair.summary(deadline).await?,
+            repair,
         };
         Ok(summary.diagnosed())
     }

@@ -1,7 +1,6 @@
 //! Serves requests about quotas and space that need more than one read of the metadata.
 
 use super::{NamespaceArguments, overview};
-use dfs_core::limit::CHUNK_BYTES_DEFAULT;
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
@@ -40,7 +39,7 @@ impl NamespaceArguments {
             self.raft.storage_nodes().iter().filter(|record| record.mode.stays()).cloned().collect();
         let Ok(status) = self.node_status(&records, deadline).await else { return refusal };
         let blocking = blocking_disks(&records, &status, quorum);
-        let full = blocking.iter().filter(|load| load.available_bytes < CHUNK_BYTES_DEFAULT.into()).count();
+        let full = blocking.iter().filter(|load| load.is_full()).count();
         let [full, nodes] = [full, records.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
         if full > 0 { Refusal::DisksFull { full, nodes } } else { refusal }
     }

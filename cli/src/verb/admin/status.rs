@@ -27,7 +27,7 @@ Examples:
   dfs-cli status --json | jq -r .verdict
 
 The verdict is one of:
-  healthy       everything was checked, and nothing needs an operator
+  healthy       uploads work, a recent backup exists, and every chunk has its copies, on several hosts if there are any
   degraded      redundancy or a safeguard is reduced, or was not checked yet
   data at risk  some data cannot be read, or one more failure can lose it
   unavailable   the cluster serves no requests, or accepts no uploads
@@ -123,7 +123,7 @@ impl Status {
         let (summary, nodes, settings) = tokio::try_join!(admin.status(), admin.nodes(), admin.settings())?;
         let members = admin.describe_members(&nodes.metadata).await;
         let (authority, now) = (admin.authority_expires(), world.wall_clock.now());
-        let diagnosis = Diagnosis::of(&summary).with_certificates(authority, nodes.certificates(&members), now);
+        let diagnosis = Diagnosis::with_certificates(&summary, authority, nodes.certificates(&members), now);
         Ok(Status {
             diagnosis,
             known: ClusterState::Led { summary: summary.into(), listen_ms: settings.dead_after_ms },

@@ -101,7 +101,7 @@ pub fn scan_groups(
             page.read(PLACED_ON, query::all_nodes(view)?.into_iter().filter_map(replaced), |key| key.2)
         }
         ScanRange::Needing(need) => page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1),
-        ScanRange::All => page.read(GROUPS, [FIRST..=LAST], |key| key),
+        ScanRange::All | ScanRange::Confined => page.read(GROUPS, [FIRST..=LAST], |key| key),
     }
 }
 

@@ -106,6 +106,16 @@ pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey,
     Ok(AccessKey { info, secret: text.try_into().map_err(|_| ACCESS_KEYS.damaged(id.as_str().to_owned()))? })
 }
 
+/// Returns true if access keys were made with a secret that the cluster no longer has. Reads only the first page of keys, which is a
+/// random sample unless they were imported.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn lacks_key_secret(view: &dyn StateReader) -> Result<bool, StateError> {
+    let fingerprint = SecretRecord::read(view)?.keys.fingerprint();
+    Ok(ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?.iter().any(|(_, key)| key.fingerprint != fingerprint))
+}
+
 /// Adds a key.
 pub fn add(tx: &mut Transaction<'_>, record: &AccessKeyRecord) -> Result<AccessKeyInfo, MetadataError> {
     let (id, info) =

@@ -183,6 +183,7 @@ fn chunks_without_a_copy_are_counted_separately() {
         fewest_live: Some(2),
         chunks_below: 2,
         chunks_unavailable: 1,
+        chunks_confined: 0,
         lacking: crate::wire::metadata::LackingChunks([1, 0, 1, 0, 0, 0, 0, 0]),
         copies_missing: 3 + 1,
         bytes_missing: 4 * (4 << 20),

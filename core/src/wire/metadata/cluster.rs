@@ -6,6 +6,7 @@ use crate::capacity::UsableSpace;
 use crate::format::FormatLevel;
 use crate::health::Problem;
 use crate::id::{ClusterId, ClusterIdentity, History, Incarnation, NodeId, NodeName, StoreId};
+use crate::limit::CHUNK_BYTES_DEFAULT;
 use crate::liveness::{HealthChange, Unreachable};
 use crate::location::Location;
 use crate::repair::RepairSummary;
@@ -225,6 +226,14 @@ pub struct StorageLoad {
     pub disk_errors: u64,
     /// The transfers that the node has completed since its start.
     pub traffic: Traffic,
+}
+
+impl StorageLoad {
+    /// Returns true if the node refuses chunks because its disk has no room for them.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.refuses_chunks && self.available_bytes < CHUNK_BYTES_DEFAULT.into()
+    }
 }
 
 /// Requests the latest health changes of a storage node. Changes before the election of the current leader are not

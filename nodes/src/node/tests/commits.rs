@@ -79,6 +79,8 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
         assert!(Instant::now() < end, "the leader notices its full disk in time");
         sleep(Duration::from_millis(100)).await;
     }
+    let problems = client.call(&dfs_core::wire::metadata::ClusterStatus {}).await.unwrap().problems;
+    assert_eq!(problems.first(), Some(&dfs_core::health::Problem::UploadsRefused(Refusal::MetadataFull)));
     assert_eq!(client.call(&first).await.unwrap(), committed);
     let truncate: Commit = Commit::whole(CommitTarget::Inode(committed.file.inode), Expect::Any, 0);
     client.call(&key(u128::MAX).of(truncate)).await.expect("this creates no inode");

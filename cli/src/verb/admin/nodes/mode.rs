@@ -14,6 +14,7 @@ use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +37,9 @@ Examples:
   dfs-cli maintenance --host oak --for 20min
   dfs-cli maintenance storage-2 --cancel
 
-The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.";
+The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.
+
+Before a reboot, use --host. It is also refused if the metadata nodes would have no majority without that host.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -85,7 +88,7 @@ pub struct MaintenanceArgs {
     /// How long the node may be away
     #[arg(long = "for", value_name = "TIME", value_parser = parse_span, default_value = "1h")]
     time: Duration,
-    /// Begin although chunks or writes will be unavailable
+    /// Begin although chunks, writes or the whole cluster will be unavailable
     #[arg(long)]
     force: bool,
     /// End the maintenance now
@@ -143,6 +146,10 @@ fn names_of(nodes: &[StorageNodeInfo]) -> Vec<NodeName> {
     nodes.iter().map(|info| NodeName::storage(info.address.node)).collect()
 }
 
+fn ids_of(nodes: &[StorageNodeInfo]) -> Vec<NodeId> {
+    nodes.iter().map(|info| info.address.node).collect()
+}
+
 impl DrainArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
@@ -172,39 +179,52 @@ pub async fn begin_drains(client: &Client, nodes: &[NodeName]) -> Result<(), Fai
 impl MaintenanceArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            let nodes = self.target.nodes(client).await?;
-            if let Some(node) = names_of(&nodes)
-                .into_iter()
-                .zip(&nodes)
-                .find_map(|(name, info)| (info.mode == NodeMode::Draining).then_some(name))
-            {
+            let (nodes, members) = self.nodes(client).await?;
+            if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
+                let node = NodeName::storage(info.address.node);
                 return Err(Failure::new(Exit::Refused, format_args!("{node} is draining"))
                     .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
             }
             if self.cancel {
                 return activate(client, &names_of(&nodes)).await;
             }
-            for (place, info) in nodes.iter().enumerate() {
-                if let Err(failure) = self.begin(client, info.address.node).await {
-                    for begun in &nodes[..place] {
-                        client.admin().set_node_mode(begun.address.node, begun.mode).await?;
-                    }
-                    return Err(failure);
-                }
-            }
+            self.begin(client, &ids_of(&nodes), &members).await?;
             for node in names_of(&nodes) {
                 note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
+            }
+            for member in members.into_iter().map(NodeName::metadata) {
+                note(format_args!("{member} may be away; stop no other metadata node until it is back"));
             }
             Ok(())
         })
     }
 
-    async fn begin(&self, client: &Client, node: NodeId) -> Result<(), Failure> {
+    /// Returns the chosen storage nodes, and the metadata nodes of the chosen hosts. Fails if there are neither.
+    async fn nodes(&self, client: &Client) -> Result<(Vec<StorageNodeInfo>, BTreeSet<NodeId>), Failure> {
+        let (admin, host) = (client.admin(), self.target.host.as_deref());
+        match self.target.nodes(client).await {
+            Ok(nodes) if self.target.node.is_some() => Ok((nodes, BTreeSet::new())),
+            Ok(nodes) => {
+                admin.members_beside(host, &ids_of(&nodes)).await.map(|members| (nodes, members)).map_err(Failure::from)
+            }
+            // The host may have no disks.
+            Err(failure) if failure.exit == Exit::NotFound && host.is_some() => {
+                let members = admin.members_beside(host, &[]).await?;
+                if members.is_empty() { Err(failure) } else { Ok((Vec::new(), members)) }
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn begin(&self, client: &Client, nodes: &[NodeId], members: &BTreeSet<NodeId>) -> Result<(), Failure> {
         if !self.force {
-            return Ok(client.admin().begin_maintenance(node, self.time).await?);
+            return Ok(client.admin().begin_joint_maintenance(nodes, members, self.time).await?);
         }
         let until = client.admin().status().await?.cluster_time.plus(self.time);
-        Ok(client.admin().set_node_mode(node, NodeMode::Maintenance { until }).await?)
+        for node in nodes {
+            client.admin().set_node_mode(*node, NodeMode::Maintenance { until }).await?;
+        }
+        Ok(())
     }
 }
 

@@ -193,8 +193,8 @@ fn a_certificate_is_a_problem_in_its_last_month() {
     let day = |number: u64| WallTime(number * 24 * 3_600_000);
     let kinds = |authority, node| {
         let nodes = [(NodeName::storage(NodeId(1)), day(400)), (NodeName::storage(NodeId(2)), day(node))];
-        let found = diagnosis(lacking([0, 0, 0]), vec![]).with_certificates(day(authority), nodes, day(100));
-        (found.verdict, found.problems.iter().map(|problem| problem.cause.kind()).collect::<Vec<_>>())
+        let found = Diagnosis::with_certificates(&summary(), day(authority), nodes, day(100));
+        (found.verdict, found.problems.iter().map(|problem| problem.cause.kind().name()).collect::<Vec<_>>())
     };
     assert_eq!(kinds(130, 130), (Verdict::Healthy, vec![]));
     assert_eq!(kinds(130, 129), (Verdict::Degraded, vec!["certificate_expires"]));
@@ -210,13 +210,22 @@ fn every_command_to_copy_is_valid() {
         Problem::MetadataNodeFaulty(node, MemberFault::HasLostEntries),
         Problem::UploadsRefused(Refusal::Unavailable),
         Problem::WriteDomainsLowered(1),
+        Problem::MajorityOnOneHost("oak".to_owned()),
+        Problem::NoRecentBackup,
+        Problem::StorageDisksFull(vec![node]),
+        Problem::SessionsNearlyFull(1),
+        Problem::AccessSecretLost,
+        Problem::SingleCopies,
+        Problem::QuotasNearlyFull(1),
+        Problem::StorageNodesSlow(vec![node]),
+        Problem::UpgradeNotFinalized(Default::default()),
     ];
     let mut summary = ClusterSummary { problems, repair: lacking([1, 1, 1]), unknown_bytes: 1, ..summary() };
     summary.storage_troubled.truncate(1);
     let certificates = [(NodeName::storage(node), WallTime(0))];
-    let found = Diagnosis::of(&summary.diagnosed()).with_certificates(WallTime(0), certificates, WallTime(0));
+    let found = Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
     let commands: BTreeSet<String> = found.problems.into_iter().filter_map(|problem| problem.command).collect();
-    assert_eq!(commands.len(), 10, "{commands:?}");
+    assert_eq!(commands.len(), 19, "{commands:?}");
     for command in commands {
         let error = CommandLine::try_parse_from(command.split(' ')).err();
         assert!(error.as_ref().is_none_or(|error| !error.use_stderr()), "{command}: {error:?}");
@@ -227,7 +236,10 @@ fn every_command_to_copy_is_valid() {
 fn old_metadata_comes_before_notices_and_hides_its_consequences() {
     let problems = vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
     let found = ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
-    assert_eq!(found.iter().map(Problem::kind).collect::<Vec<_>>(), ["metadata_outdated", "few_hosts"]);
+    assert_eq!(
+        found.iter().map(|problem| problem.kind().name()).collect::<Vec<_>>(),
+        ["metadata_outdated", "few_hosts"]
+    );
 }
 
 #[test]

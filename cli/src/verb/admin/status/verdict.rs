@@ -25,5 +25,5 @@ pub fn screen(diagnosis: &Diagnosis) -> String {
 
 /// Returns the number of problems that are more than notices.
 pub fn needing_attention(diagnosis: &Diagnosis) -> u64 {
-    diagnosis.problems.iter().filter(|problem| problem.cause.verdict() != Verdict::Healthy).count() as u64
+    diagnosis.problems.iter().filter(|problem| problem.verdict() != Verdict::Healthy).count() as u64
 }

@@ -1,0 +1,215 @@
+//! Says to which problem each refusal and each wait belongs.
+//!
+//! No match here has a wildcard, so a new refusal or wait does not compile until it has an arm.
+
+use super::ProblemKind as Kind;
+use crate::model::{BucketRefusal, JoinRefusal};
+use crate::refusal::Refusal;
+use crate::repair::WaitReason;
+use crate::wire::metadata::FreeingWait;
+use RefusalCause::{Cluster, Passing, Request};
+
+/// What causes a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalCause {
+    /// The request or its sender. The cluster works as it should.
+    Request,
+    /// Something that ends without an operator, or that the client library resolves.
+    Passing,
+    /// The state of the cluster can cause it. If that lasts, the cluster has one of these problems.
+    Cluster(&'static [Kind]),
+}
+
+impl Refusal {
+    /// Returns what causes this refusal.
+    #[must_use]
+    pub fn cause(&self) -> RefusalCause {
+        match self {
+            Refusal::Bucket(refusal) => refusal.cause(),
+            Refusal::Join(refusal) => refusal.cause(),
+            Refusal::Unknown { is_retryable: true, .. } => Passing,
+            Refusal::Unknown { is_retryable: false, .. } => Request,
+            Refusal::NotLeader { .. } | Refusal::Unavailable => Cluster(&[Kind::NoLeader]),
+            Refusal::Overloaded | Refusal::DeadlineExceeded => {
+                Cluster(&[Kind::NodeOverloaded, Kind::NoLeader, Kind::StorageDisksHang, Kind::MetadataDiskHangs])
+            }
+            Refusal::Internal => Cluster(&[Kind::ActorRestarts]),
+            Refusal::TooFewNodes { .. } | Refusal::TooFewDomains(_) | Refusal::DisksFull { .. } => {
+                Cluster(&[Kind::UploadsRefused, Kind::StorageNodesDegraded, Kind::StorageDisksFull])
+            }
+            Refusal::MetadataFull => Cluster(&[Kind::UploadsRefused, Kind::MetadataDisksFull]),
+            Refusal::TooFewCopies { .. } | Refusal::CopiesNotSpread { .. } | Refusal::StoreFailed => {
+                Cluster(&[Kind::StorageNodesDegraded, Kind::StorageDisksHang])
+            }
+            Refusal::StoreFull => Cluster(&[Kind::StorageDisksFull]),
+            Refusal::OtherStore => Cluster(&[Kind::StorageNodesDegraded]),
+            Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable => {
+                Cluster(&[Kind::ChunksUnavailable, Kind::ChunksUnderReplicated, Kind::StorageDiskErrors])
+            }
+            Refusal::CopiesPending { .. } => {
+                Cluster(&[Kind::ChunksWithLastCopy, Kind::ChunksUnderReplicated, Kind::ChunksOnOneHost])
+            }
+            Refusal::MajorityNeeded { .. } => Cluster(&[Kind::MetadataNodesDegraded]),
+            Refusal::RecoveryNeeded => Cluster(&[Kind::MetadataOutdated]),
+            Refusal::OldHistory | Refusal::Outdated => Cluster(&[Kind::HistoryRefused]),
+            Refusal::TooManyRevocations => Cluster(&[Kind::RevocationsFull]),
+            Refusal::TooManyLocks => Cluster(&[Kind::SessionsNearlyFull]),
+            Refusal::QuotaExceeded(_) => Cluster(&[Kind::QuotasNearlyFull]),
+            Refusal::LevelTooLow { .. } => Cluster(&[Kind::UpgradeNotFinalized]),
+            Refusal::LevelUnsupported { .. } => Cluster(&[Kind::StorageNodesDegraded, Kind::MetadataNodesDegraded]),
+            Refusal::Stopping
+            | Refusal::WriteInProgress
+            | Refusal::StaleEpoch { .. }
+            | Refusal::TokenExpired
+            | Refusal::TokenInvalid
+            | Refusal::BackupGone
+            | Refusal::TrashFull
+            | Refusal::TooManyExtents { .. }
+            | Refusal::CopiesLost
+            | Refusal::CopiesConfined => Passing,
+            Refusal::WrongCluster
+            | Refusal::NotPermitted
+            | Refusal::UnsupportedVersion
+            | Refusal::UnknownMethod
+            | Refusal::Malformed
+            | Refusal::TooLarge
+            | Refusal::NotFound
+            | Refusal::NameExists
+            | Refusal::NameConflict
+            | Refusal::TooManyCopies { .. }
+            | Refusal::UploadGone
+            | Refusal::BadReport
+            | Refusal::Incomplete { .. }
+            | Refusal::StaleIncarnation
+            | Refusal::OutcomeUnknown
+            | Refusal::ChecksumMismatch
+            | Refusal::ConflictingContent
+            | Refusal::Settings(_)
+            | Refusal::Replaced
+            | Refusal::NameTooLong
+            | Refusal::TooDeep
+            | Refusal::NodeSilent
+            | Refusal::DirectoryNotEmpty
+            | Refusal::Revoked
+            | Refusal::OwnAccess
+            | Refusal::UnknownNode
+            | Refusal::NodeRemoved
+            | Refusal::NodeNeeded { .. }
+            | Refusal::DomainNeeded(_)
+            | Refusal::NodeInUse { .. }
+            | Refusal::DirectoryGone
+            | Refusal::InodeNotReserved
+            | Refusal::InconsistentCommit
+            | Refusal::NotRegularFile
+            | Refusal::LinkToDirectory
+            | Refusal::MoveIntoItself
+            | Refusal::TooManyLinks
+            | Refusal::SessionEnded
+            | Refusal::TooManyUploads
+            | Refusal::CrossesMark
+            | Refusal::NotDirectory
+            | Refusal::AccessDenied { .. }
+            | Refusal::NotObserver { .. }
+            | Refusal::UserExists { .. }
+            | Refusal::UnknownUser { .. }
+            | Refusal::UserRemoved { .. }
+            | Refusal::TooManyGroups { .. }
+            | Refusal::BuiltInGroup
+            | Refusal::TooManyGrants
+            | Refusal::LockLost => Request,
+        }
+    }
+}
+
+impl BucketRefusal {
+    fn cause(&self) -> RefusalCause {
+        match self {
+            BucketRefusal::SecretLost => Cluster(&[Kind::AccessSecretLost]),
+            BucketRefusal::NoRoom => Cluster(&[Kind::QuotasNearlyFull]),
+            BucketRefusal::NoSuchBucket
+            | BucketRefusal::NameTaken
+            | BucketRefusal::AlreadyOwned
+            | BucketRefusal::TooManyBuckets { .. }
+            | BucketRefusal::NotEmpty
+            | BucketRefusal::IsBucket
+            | BucketRefusal::Sealed
+            | BucketRefusal::HasHardLinks
+            | BucketRefusal::WrongState
+            | BucketRefusal::NoLocking
+            | BucketRefusal::Locked
+            | BucketRefusal::NoSuchVersion
+            | BucketRefusal::IsMarker
+            | BucketRefusal::ConditionFailed
+            | BucketRefusal::NoSuchUpload
+            | BucketRefusal::InvalidPart(_)
+            | BucketRefusal::PartOrder
+            | BucketRefusal::PartTooSmall(_)
+            | BucketRefusal::SettingsTooLarge
+            | BucketRefusal::NoSuchAccessKey
+            | BucketRefusal::AccessKeyExists
+            | BucketRefusal::TooManyAccessKeys
+            | BucketRefusal::Denied
+            | BucketRefusal::Conflict(_) => Request,
+        }
+    }
+}
+
+impl JoinRefusal {
+    fn cause(&self) -> RefusalCause {
+        match self {
+            JoinRefusal::IssuerLost => Cluster(&[Kind::IssuerLost]),
+            JoinRefusal::UnknownKey => Cluster(&[Kind::KeysUnknown]),
+            JoinRefusal::UnknownInvitation
+            | JoinRefusal::Expired
+            | JoinRefusal::UsedUp
+            | JoinRefusal::Revoked
+            | JoinRefusal::OtherRole
+            | JoinRefusal::TooManyInvitations
+            | JoinRefusal::TooManyNodes
+            | JoinRefusal::KeyInUse
+            | JoinRefusal::ClockDiffers(_)
+            | JoinRefusal::NoIssuer
+            | JoinRefusal::ForeignIssuer
+            | JoinRefusal::IssuerInUse
+            | JoinRefusal::UnknownHost
+            | JoinRefusal::HostHasNode(_)
+            | JoinRefusal::NameInUse => Request,
+        }
+    }
+}
+
+impl WaitReason {
+    /// Returns the problems of which the cluster has one while chunks wait for this reason. It is empty if the wait ends by itself.
+    #[must_use]
+    pub fn problems(self) -> &'static [Kind] {
+        match self {
+            WaitReason::NoCopyLeft | WaitReason::LastCopyBad => &[Kind::ChunksUnavailable],
+            WaitReason::NoSource
+            | WaitReason::NoTarget
+            | WaitReason::Maintenance
+            | WaitReason::HostAwaited
+            | WaitReason::HostsTooFull => {
+                &[Kind::ChunksWithLastCopy, Kind::ChunksUnderReplicated, Kind::ChunksOnOneHost, Kind::DrainStuck]
+            }
+            WaitReason::Listening
+            | WaitReason::UploadUnderWay
+            | WaitReason::LeftToPrimary
+            | WaitReason::SourcesBusy
+            | WaitReason::TargetsBusy
+            | WaitReason::ClusterBusy
+            | WaitReason::UnderWay => &[],
+        }
+    }
+}
+
+impl FreeingWait {
+    /// Returns the problems of which the cluster has one if this wait lasts. It is empty if the wait ends by itself.
+    #[must_use]
+    pub fn problems(self) -> &'static [Kind] {
+        match self {
+            FreeingWait::Backup => &[Kind::NoRecentBackup, Kind::NoRoomForBackup],
+            FreeingWait::Node(_) => &[Kind::StorageNodesDegraded, Kind::StorageDisksHang, Kind::StorageNodesDraining],
+            FreeingWait::RepairCopies => &[],
+        }
+    }
+}

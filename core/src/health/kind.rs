@@ -1,0 +1,158 @@
+//! The list of all kinds of problems: their names, what they mean for the cluster, and who finds them.
+
+/// Defines [`ProblemKind`] from a table.
+macro_rules! problem_kinds {
+    ($($kind:ident $name:literal $impact:ident $finder:ident;)+) => {
+        /// A kind of [`Problem`](super::Problem). `docs/OPERATIONS.md` explains each.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum ProblemKind {
+            $(#[doc = concat!("`", $name, "`")] $kind,)+
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind),+];
+
+            fn row(self) -> (&'static str, Impact, Finder) {
+                match self {
+                    $(ProblemKind::$kind => ($name, Impact::$impact, Finder::$finder),)+
+                }
+            }
+        }
+    };
+}
+
+problem_kinds! {
+    NoLeader               "no_leader"                 Unavailable Client;
+    Unreachable            "unreachable"               Unavailable Client;
+    MetadataOutdated       "metadata_outdated"         Unavailable Leader;
+    UploadsRefused         "uploads_refused"           Unavailable Leader;
+    ChunksUnavailable      "chunks_unavailable"        DataAtRisk  Leader;
+    ChunksWithLastCopy     "chunks_with_last_copy"     DataAtRisk  Leader;
+    HistoryRefused         "history_refused"           DataAtRisk  Leader;
+    MetadataEntriesLost    "metadata_entries_lost"     DataAtRisk  Leader;
+    MetadataNodesDiverged  "metadata_nodes_diverged"   DataAtRisk  Leader;
+    ChunksUnderReplicated  "chunks_under_replicated"   Degraded    Leader;
+    ChunksOnOneHost        "chunks_on_one_host"        Degraded    Leader;
+    MajorityOnOneHost      "majority_on_one_host"      Degraded    Leader;
+    NoRecentBackup         "no_recent_backup"          Degraded    Leader;
+    NoRoomForBackup        "no_room_for_backup"        Degraded    Leader;
+    MetadataNodesDegraded  "metadata_nodes_degraded"   Degraded    Leader;
+    MetadataNodesBehind    "metadata_nodes_behind"     Degraded    Leader;
+    MetadataNodeStalled    "metadata_node_stalled"     Degraded    Leader;
+    MetadataNodeRunsTwice  "metadata_node_runs_twice"  Degraded    Leader;
+    MetadataDiskHangs      "metadata_disk_hangs"       Degraded    Leader;
+    MetadataDisksFull      "metadata_disks_full"       Degraded    Leader;
+    StorageNodesDegraded   "storage_nodes_degraded"    Degraded    Leader;
+    StorageDisksHang       "storage_disks_hang"        Degraded    Leader;
+    StorageDisksFull       "storage_disks_full"        Degraded    Leader;
+    DrainStuck             "drain_stuck"               Degraded    Leader;
+    RepairIndexIncomplete  "repair_index_incomplete"   Degraded    Leader;
+    WriteDomainsLowered    "write_domains_lowered"     Degraded    Leader;
+    SessionsNearlyFull     "sessions_nearly_full"      Degraded    Leader;
+    CertificateExpires     "certificate_expires"       Degraded    Leader;
+    AuthorityExpires       "authority_expires"         Degraded    Leader;
+    IssuerExposed          "issuer_exposed"            Degraded    Leader;
+    IssuerLost             "issuer_lost"               Degraded    Leader;
+    KeysUnknown            "keys_unknown"              Degraded    Leader;
+    RevocationsFull        "revocations_full"          Degraded    Leader;
+    AccessSecretLost       "access_secret_lost"        Degraded    Leader;
+    CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;
+    Incomplete             "incomplete"                Notice      Leader;
+    FewHosts               "few_hosts"                 Notice      Leader;
+    FewMetadataNodes       "few_metadata_nodes"        Notice      Leader;
+    SingleCopies           "single_copies"             Notice      Leader;
+    SpaceLow               "space_low"                 Notice      Leader;
+    QuotasNearlyFull       "quotas_nearly_full"        Notice      Leader;
+    UnknownChunks          "unknown_chunks"            Notice      Leader;
+    StorageNodesDraining   "storage_nodes_draining"    Notice      Leader;
+    StorageNodesSlow       "storage_nodes_slow"        Notice      Leader;
+    StorageDiskErrors      "storage_disk_errors"       Notice      Leader;
+    UpgradeNotFinalized    "upgrade_not_finalized"     Notice      Leader;
+    NodeOverloaded         "node_overloaded"           Notice      Alarm;
+    ActorRestarts          "actor_restarts"            Notice      Alarm;
+    InvalidRequests        "invalid_requests"          Notice      Alarm;
+}
+
+impl ProblemKind {
+    /// Returns the name in JSON, metrics and alarms.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// Returns what a problem of this kind means for the cluster.
+    #[must_use]
+    pub fn impact(self) -> Impact {
+        self.row().1
+    }
+
+    /// Returns who finds problems of this kind.
+    #[must_use]
+    pub fn finder(self) -> Finder {
+        self.row().2
+    }
+
+    /// Returns how soon a problem of this kind needs an operator.
+    #[must_use]
+    pub fn severity(self) -> Severity {
+        match self.impact() {
+            Impact::Notice => Severity::Notice,
+            Impact::Unchecked => Severity::Unknown,
+            Impact::Degraded => Severity::Warning,
+            Impact::DataAtRisk | Impact::Unavailable => Severity::Critical,
+        }
+    }
+}
+
+/// What a problem means for the cluster. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impact {
+    /// The cluster is healthy.
+    Notice,
+    /// The leader has not looked yet.
+    Unchecked,
+    /// Redundancy or a safeguard is reduced.
+    Degraded,
+    /// Some data cannot be read, or one more failure can lose it.
+    DataAtRisk,
+    /// The cluster serves no requests, or accepts no uploads.
+    Unavailable,
+}
+
+/// Who finds a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finder {
+    /// The metadata leader. The problem is in its summary and in the metric `dfs_problems`.
+    Leader,
+    /// A client that gets no summary. The problem has an alarm of its own.
+    Client,
+    /// Only an alarm, from the history of the counters of one node. Such a problem must be a notice, since `status` lacks it.
+    Alarm,
+}
+
+/// How soon a problem needs an operator. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The operator should know, but nothing is broken. The cluster counts as healthy.
+    Notice,
+    /// The leader has not looked yet.
+    Unknown,
+    /// Redundancy or a safeguard is reduced.
+    Warning,
+    /// Data cannot be read or written, or may be lost.
+    Critical,
+}
+
+impl Severity {
+    /// Returns the name of the severity in `status` and in metrics.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Severity::Notice => "notice",
+            Severity::Unknown => "unknown",
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Chunks that are confined to one host are found, and get a copy on another one.
+
+use super::*;
+use crate::wire::membership::CopyReason;
+
+fn on_hosts(hosts: &[u64]) -> KnownNodes {
+    nodes(&hosts.iter().map(|host| NodeFacts { domains: Domains([0, 0, *host]), ..alive() }).collect::<Vec<_>>())
+}
+
+fn layout(hosts: &[u64], write_domains_max: u64) -> HostLayout {
+    HostLayout::new(on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)), write_domains_max)
+}
+
+fn on_first_nodes(blob: u64) -> (GroupFacts, Duration) {
+    group(blob, vec![chunk(blob, 0, &[on(1), on(2), on(3)])])
+}
+
+#[test]
+fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays() {
+    let chunk = chunk(1, 0, &[on(1), on(2), on(3)]);
+    assert!(chunk.is_confined(3, &on_hosts(&[1, 1, 1, 2])) && chunk.is_confined(2, &on_hosts(&[1, 1, 1, 2])));
+    assert!(!chunk.is_confined(3, &on_hosts(&[1, 1, 1, 1])) && !chunk.is_confined(3, &on_hosts(&[1, 1, 2, 3])));
+    assert!(!chunk.is_confined(1, &on_hosts(&[1, 1, 1, 2])));
+    for (node, is_confined) in [(3, true), (4, false)] {
+        let mut nodes = on_hosts(&[1, 1, 1, 2]);
+        nodes.entry(NodeId(node)).and_modify(|node| node.mode = NodeMode::Draining);
+        assert_eq!(chunk.is_confined(3, &nodes), is_confined, "node {node} is draining");
+    }
+}
+
+#[test]
+fn a_confined_chunk_gets_one_copy_on_another_host_after_chunks_with_their_last_copy() {
+    let (nodes, mut leases) = (on_hosts(&[1, 1, 1, 1, 2]), OrderLeases::default());
+    let groups = [(on_first_nodes(1).0, HOUR), group(2, vec![chunk(2, 0, &[on(5)])])];
+    let orders = copies(&plan_for(&groups, &nodes, &mut leases));
+    assert_eq!(orders.iter().map(|(_, chunk, _)| chunk.blob.number.0).collect::<Vec<_>>(), [2, 2, 1]);
+    let CopyOrder { target, replaces, reason, .. } = orders[2].2;
+    assert_eq!((target, replaces, reason), (NodeId(5), None, CopyReason::Misplaced));
+    let again = plan_for(&groups[..1], &nodes, &mut leases);
+    assert_eq!((copies(&again), reasons(&again)), (vec![], vec![WaitReason::UnderWay]));
+}
+
+#[test]
+fn a_confined_chunk_waits_while_the_other_host_is_full() {
+    let mut nodes = on_hosts(&[1, 1, 1, 1, 2]);
+    nodes.entry(NodeId(5)).and_modify(|full| full.takes_chunks = false);
+    let plan = plan_for(&[on_first_nodes(1)], &nodes, &mut OrderLeases::default());
+    assert_eq!((copies(&plan), reasons(&plan)), (vec![], vec![WaitReason::NoTarget]));
+}
+
+#[test]
+fn only_some_changes_of_the_hosts_can_confine_chunks() {
+    let confines = |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
+    assert!(confines(&[], &[1, 1, 2]), "a new leader knows nothing");
+    assert!(confines(&[1, 1], &[1, 1, 2]) && confines(&[1, 1, 2, 3], &[1, 1, 1, 3]));
+    assert!(!confines(&[], &[1, 2, 3]) && !confines(&[], &[1, 1, 1]) && !confines(&[1, 1, 2], &[1, 1, 2, 3, 3]));
+    assert!(layout(&[1, 1, 2], 8).may_have_confined(&layout(&[1, 1, 2], 1)));
+}
+
+#[test]
+fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
+    let (mut schedule, backlog, grown) = (ScanSchedule::default(), RepairBacklog::default(), layout(&[1, 1, 1, 2], 8));
+    schedule.observe_layout(layout(&[1, 1, 1], 8));
+    assert!(schedule.spread(&layout(&[1, 1, 1], 8), &backlog).is_checked);
+    assert!(!schedule.spread(&grown, &backlog).is_checked, "the second host is not observed yet");
+    schedule.observe_layout(grown.clone());
+    let (group, page) = (on_first_nodes(1).0, GroupScan { range: ScanRange::Confined, after: None, number: 0 });
+    // The backlog has no room for the group.
+    schedule.note(&group, &assess(&group, &on_hosts(&[1, 1, 1, 2])));
+    schedule.read(&page, None, HOUR);
+    assert!(!schedule.spread(&grown, &backlog).is_checked && schedule.hurry_confined(&backlog));
+    schedule.read(&page, None, HOUR);
+    assert!(schedule.spread(&grown, &backlog).is_checked && !schedule.hurry_confined(&backlog));
+}

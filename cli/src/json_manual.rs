@@ -13,7 +13,9 @@ use crate::lab::cluster::name::ClusterListReport;
 use crate::local::client_file::IssuedClientFile;
 use crate::verb::access::whoami::WhoamiReport;
 use crate::verb::admin::df::SpaceReport;
+use crate::verb::admin::give_up::GiveUpReport;
 use crate::verb::admin::why::report::WhyReport;
+use crate::verb::file::du::keepers::KeeperUsageReport;
 use crate::verb::file::stat::directory::DirectoryStatReport;
 use crate::verb::file::sync::report::{SyncChangeReport, SyncTotalsReport};
 use crate::verb::machine::disks::DiskReport;
@@ -111,10 +113,12 @@ fn sections() -> Vec<Section> {
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
         Section::new("df").prints::<SpaceReport>("One object."),
         Section::new("du").prints::<UsageReport>("One line per directory, each after those below it."),
+        Section::new("du --keepers").prints::<KeeperUsageReport>("One line per name and kind of keeper."),
         Section::new("quota").prints::<QuotaReport>("One line per quota."),
         Section::new("verify")
             .prints::<VerifyReport>("One object. After an error or an interruption, it has the results so far."),
         Section::new("fsck").prints::<FsckReport>("One object."),
+        Section::new("give-up").prints::<GiveUpReport>("One line per file, version or other keeper."),
         Section::new("status").prints::<StatusReport>("One object, if the cluster has a leader."),
         Section::new("status --actors").prints::<ProcessesReport>("One object."),
         Section::new("status and nodes without a leader")

@@ -12,7 +12,7 @@ pub mod s3;
 use crate::command::failure::Failure;
 use crate::lab::{bench, chaos, cluster, demo, sim};
 use access::{grant, groups, users, whoami};
-use admin::{dashboard, df, events, fsck, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
+use admin::{dashboard, df, events, fsck, give_up, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
 use clap::Subcommand;
 use file::{
     abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
@@ -67,6 +67,8 @@ pub enum Verb {
     Verify(verify::VerifyArgs),
     /// List the files that lack copies
     Fsck(fsck::FsckArgs),
+    /// End the alarm for files and versions whose bytes are lost
+    GiveUp(give_up::GiveUpArgs),
     /// Create a directory
     Mkdir(directory::MakeDirectoryArgs),
     /// Remove an empty directory
@@ -193,6 +195,7 @@ impl Verb {
             Verb::Top(arguments) => arguments.run(),
             Verb::Dashboard(arguments) => arguments.run(),
             Verb::Fsck(arguments) => arguments.run(),
+            Verb::GiveUp(arguments) => arguments.run(),
             Verb::Drain(arguments) => arguments.run(),
             Verb::Rebalance(arguments) => arguments.run(),
             Verb::Upgrade(arguments) => arguments.run(),

@@ -1,9 +1,11 @@
 //! The [`Admin`] operations, which show and change the cluster itself.
 
+mod keeper;
 mod retirement;
 mod revocation;
 mod upgrade;
 
+pub use keeper::LostKeeper;
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
 
@@ -211,11 +213,27 @@ impl Admin {
         without: Option<NodeId>,
         mut at_risk: impl FnMut(FileAtRisk),
     ) -> Result<ChunkTotals, ClientError> {
+        let counted = |file, is_counted| {
+            if is_counted {
+                at_risk(file);
+            }
+        };
+        self.count_all_copies(without, counted).await
+    }
+
+    /// Like [`Admin::count_copies`]. It also calls `at_risk` for the keepers whose chunks are not in the totals, and then with
+    /// false: those that raise no alarm, or that no drain of `without` waits for.
+    pub async fn count_all_copies(
+        &self,
+        without: Option<NodeId>,
+        mut at_risk: impl FnMut(FileAtRisk, bool),
+    ) -> Result<ChunkTotals, ClientError> {
         let (mut totals, mut after) = (ChunkTotals::default(), None);
         loop {
             let page = self.0.leader.ask(&CountCopies { without, after }, Subject::Cluster).await?;
             totals += page.totals;
-            page.files.into_iter().for_each(&mut at_risk);
+            page.files.into_iter().for_each(|file| at_risk(file, true));
+            page.others.0.into_iter().for_each(|file| at_risk(file, false));
             after = page.next;
             if after.is_none() {
                 return Ok(totals);

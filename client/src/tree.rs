@@ -6,8 +6,8 @@ use crate::error::{ClientError, Subject};
 use crate::listing::Listing;
 use crate::writer::{FileCopy, FileWriter, Replace};
 use dfs_core::id::{BlobNumber, GroupIndex, InodeId, OperationId, Revision, SessionId};
-use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, LOCATE_PAGE_MAX};
-use dfs_core::name::{FileName, NameBytes};
+use dfs_core::limit::LOCATE_PAGE_MAX;
+use dfs_core::name::NameBytes;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
@@ -18,7 +18,6 @@ use dfs_core::wire::metadata::{
     OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes,
     SetReplication, ShowReplication, StatFile, UploadList,
 };
-use futures_util::{TryStreamExt, stream};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -336,17 +335,5 @@ impl Tree {
     ) -> Result<Replication, ClientError> {
         let target = target.into();
         self.ask_once(SetReplication { target: target.clone(), copies }, Subject::File(&target)).await
-    }
-
-    /// Gives all files below a directory the number of copies that they inherit. Calls `done` for each. Can be repeated after an error.
-    pub async fn inherit_replication(&self, directory: &FileName, done: impl Fn()) -> Result<(), ClientError> {
-        let files = stream::try_unfold(self.list(directory.prefix()), async |mut listing| {
-            Ok(listing.next().await?.map(|file| (file.name, listing)))
-        });
-        let inherit = async |name: FileName| match self.set_replication(name, None).await {
-            Err(ClientError::NotFound { .. }) => Ok(()),
-            changed => changed.map(|_| done()),
-        };
-        files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await
     }
 }

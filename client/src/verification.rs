@@ -1,4 +1,4 @@
-//! Verifies files: checks every copy of every chunk.
+//! Verifies files and all other [keepers](KeeperKind): checks every copy of every chunk.
 //!
 //! The client asks the metadata leader which storage nodes have copies, and asks each node to read its copies from its
 //! disk. No chunk data is transferred. The nodes report damaged and missing copies to the metadata leader, and repair
@@ -14,12 +14,16 @@ pub use report::{AffectedFile, CopyCounts, CopyProblems, Verification, Verificat
 use crate::client::Client;
 use crate::download::{FileSnapshot, list_all};
 use crate::error::ClientError;
-use dfs_core::id::{BlobNumber, GroupIndex};
+use crate::keepers::KeeperListing;
+use dfs_core::id::{BlobNumber, GroupIndex, InodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, COPY_CHECK_BYTES_MAX, FILES_VERIFIED_AT_ONCE};
-use dfs_core::name::NameBytes;
-use dfs_core::unit::ChunkSize;
+use dfs_core::name::{FileName, NameBytes};
+use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{CheckCopies, CopyState, RecordedCopy};
-use dfs_core::wire::metadata::{Extent, FileInfo, GroupHolder, GroupLocations, GroupPage};
+use dfs_core::wire::metadata::{
+    Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeeperKind, KeeperNames, KeeperRole, KeptBlob,
+    ListedKeeper,
+};
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
 use futures_util::future::join_all;
@@ -44,14 +48,33 @@ impl Client {
         Run::new(self, results).check_file(file).await
     }
 
-    /// Checks every copy of every chunk of all files whose names begin with `prefix`. `results` gets the results while
+    /// Checks a file and its older versions. If no file has the name, it checks all other keepers with this name.
+    ///
+    /// # Errors
+    /// The same as for [`Client::verify`], and [`ClientError::NotFound`] if nothing has the name.
+    pub async fn verify_name(&self, name: &FileName, results: &Verification) -> Result<(), ClientError> {
+        let run = Run::new(self, results);
+        let others = self.tree().keepers(KeeperNames { prefix: name.into(), is_whole: true });
+        match self.tree().stat(name.clone()).await {
+            Ok(file) => {
+                run.check_file(&file).await?;
+                run.check_keepers(others.only(|kind| kind == KeeperKind::OlderVersion)).await.map(drop)
+            }
+            Err(missing @ ClientError::NotFound { .. }) => {
+                run.check_keepers(others).await?.then_some(()).ok_or(missing)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Checks every copy of every chunk of all keepers whose names begin with `prefix`. `results` gets the results while
     /// the check runs.
     ///
     /// # Errors
     /// The same as for [`Client::verify`].
     pub async fn verify_all(&self, prefix: impl Into<NameBytes>, results: &Verification) -> Result<(), ClientError> {
-        let run = Run::new(self, results);
-        let (mut listing, mut checks) = (self.tree().list(prefix), FuturesUnordered::new());
+        let (run, prefix) = (Run::new(self, results), prefix.into());
+        let (mut listing, mut checks) = (self.tree().list(prefix.clone()), FuturesUnordered::new());
         while let Some(file) = listing.next().await? {
             let run = &run;
             checks.push(async move { run.check_file(&file).await });
@@ -62,16 +85,27 @@ impl Client {
         while let Some(checked) = checks.next().await {
             checked?;
         }
-        Ok(())
+        // Files come first, because one that is replaced meanwhile becomes another kind of keeper.
+        run.check_keepers(self.tree().keepers(KeeperNames { prefix, is_whole: false })).await.map(drop)
     }
 }
 
-/// Bytes that were uploaded together. Copies and files with appended bytes use the blobs of other files.
+/// The keeper whose blobs are being checked.
 #[derive(Clone, Copy, Debug)]
-struct UsedBlob {
-    id: BlobNumber,
-    size: u64,
-    chunk_size: ChunkSize,
+struct Owner {
+    /// Its file; absent for an open upload.
+    inode: Option<InodeId>,
+    /// The number of copies that it asks for.
+    copies: u8,
+    /// True if it is one blob. Several blobs can have other numbers of copies.
+    is_whole: bool,
+    /// True if only its chunks with an intact copy are reported.
+    is_given_up: bool,
+}
+
+/// Returns true if a request has failed because the keeper no longer exists.
+fn is_gone(error: &ClientError) -> bool {
+    matches!(error, ClientError::NotFound { .. } | ClientError::Refused(Refusal::UploadGone))
 }
 
 /// One verification of one or more files.
@@ -93,10 +127,60 @@ impl<'a> Run<'a> {
 
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
         match self.check_revision(file).await {
-            Ok(problems) => self.results.add_file(file, problems),
+            Ok(problems) => self.results.add_keeper(&file.name, KeeperRole::File, Some(file.inode), problems),
             // The file was deleted after it was listed, and cannot be restored any more.
             Err(ClientError::NotFound { .. }) => self.results.add_gone(),
             Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Checks the keepers of a listing. Returns false if it has none.
+    async fn check_keepers(&self, mut listing: KeeperListing) -> Result<bool, ClientError> {
+        let (mut checks, mut has_any) = (FuturesUnordered::new(), false);
+        while let Some(listed) = listing.next().await? {
+            has_any = true;
+            checks.push(self.check_keeper(listed));
+            if checks.len() >= FILES_VERIFIED_AT_ONCE {
+                checks.next().await.transpose()?;
+            }
+        }
+        while let Some(checked) = checks.next().await {
+            checked?;
+        }
+        if listing.is_unsupported() {
+            self.results.set_partial();
+        }
+        Ok(has_any)
+    }
+
+    async fn check_keeper(&self, listed: ListedKeeper) -> Result<(), ClientError> {
+        let ListedKeeper { keeper, copies, is_given_up, may_read, .. } = &listed;
+        if !may_read {
+            self.results.add_denied();
+            return Ok(());
+        }
+        let Some(blobs) = self.client.tree().kept_blobs(&listed).await? else {
+            self.results.add_gone();
+            return Ok(());
+        };
+        let is_whole = listed.blob.is_some() && keeper.role != KeeperRole::Upload && !is_given_up;
+        let owner = Owner { inode: keeper.id.inode(), copies: *copies, is_whole, is_given_up: *is_given_up };
+        let (mut found, mut checked) = (CopyProblems::default(), 0);
+        for blob in &blobs {
+            match self.check_once(owner, *blob).await {
+                // Displaced bytes expire one by one.
+                Err(error) if is_gone(&error) => {}
+                problems => {
+                    found.add(&problems?);
+                    checked += 1;
+                }
+            }
+        }
+        if checked == 0 && !blobs.is_empty() {
+            self.results.add_gone();
+        } else if checked > 0 || keeper.role != KeeperRole::Displaced {
+            self.results.add_keeper(&keeper.name, keeper.role, owner.inode, found);
         }
         Ok(())
     }
@@ -119,25 +203,43 @@ impl<'a> Run<'a> {
     }
 
     async fn check_blobs(&self, file: &FileInfo, extents: &[Extent]) -> Result<CopyProblems, ClientError> {
-        let used = |&Extent { blob: id, blob_size: size, chunk_size, .. }| (id, UsedBlob { id, size, chunk_size });
-        let blobs: BTreeMap<BlobNumber, UsedBlob> = extents.iter().map(used).collect();
+        let used =
+            |&Extent { blob: id, blob_size: size, chunk_size, .. }| (id, KeptBlob { number: id, size, chunk_size });
+        let blobs: BTreeMap<BlobNumber, KeptBlob> = extents.iter().map(used).collect();
+        let (copies, is_whole) = (file.replication, file.extents <= 1);
+        let owner = Owner { inode: Some(file.inode), copies, is_whole, is_given_up: false };
         let mut found = CopyProblems::default();
         for blob in blobs.into_values() {
-            let cell = self.known(blob.id);
-            let mut is_known = true;
-            let check = || {
-                is_known = false;
-                self.check_blob(file, blob)
-            };
-            let checked = *cell.get_or_try_init(check).await?;
-            if is_known {
-                self.results.add_known(blob.size);
-            } else if checked == CopyProblems::default() {
-                self.blobs.lock().insert(blob.id, Arc::clone(&self.intact));
-            }
-            found.add(&checked);
+            found.add(&self.check_once(owner, blob).await?);
         }
         Ok(found)
+    }
+
+    /// Checks all copies of a blob, unless that was done for another keeper.
+    async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
+        if owner.is_given_up {
+            // This result lacks the lost chunks, so it says nothing about other keepers.
+            return self.check_blob(owner, blob).await;
+        }
+        let (cell, mut is_known) = (self.known(blob.number), true);
+        let check = || {
+            is_known = false;
+            self.check_blob(owner, blob)
+        };
+        let checked = *cell.get_or_try_init(check).await?;
+        if is_known {
+            self.results.add_known(blob.size);
+        } else if checked == CopyProblems::default() {
+            self.blobs.lock().insert(blob.number, Arc::clone(&self.intact));
+        }
+        Ok(checked)
+    }
+
+    async fn locate(&self, owner: Owner, blob: BlobNumber, first: GroupIndex) -> Result<GroupPage, ClientError> {
+        match owner.inode {
+            Some(inode) => self.client.tree().locate_page(inode, blob, first).await,
+            None => self.client.tree().locate_open(blob, first).await,
+        }
     }
 
     /// Returns the result for a blob, which may not be there yet.
@@ -150,18 +252,18 @@ impl<'a> Run<'a> {
         cell
     }
 
-    /// Checks all copies of a blob, which `file` uses.
-    async fn check_blob(&self, file: &FileInfo, blob: UsedBlob) -> Result<CopyProblems, ClientError> {
+    /// Checks all copies of a blob, which `owner` keeps.
+    async fn check_blob(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
         let groups = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let (mut found, mut checks, mut next) = (CopyProblems::default(), FuturesUnordered::new(), 0);
         while u64::from(next) < groups {
-            let page = Arc::new(self.client.tree().locate_page(file.inode, blob.id, GroupIndex(next)).await?);
+            let page = Arc::new(self.locate(owner, blob.number, GroupIndex(next)).await?);
             if page.groups.is_empty() {
                 return Err(ClientError::InvalidReply("a page of locations has no groups"));
             }
             for place in 0..page.groups.len() {
                 let page = Arc::clone(&page);
-                checks.push(async move { self.check_group(file, blob, &page, &page.groups[place]).await });
+                checks.push(async move { self.check_group(owner, blob, &page, &page.groups[place]).await });
                 if checks.len() >= GROUPS_AT_ONCE
                     && let Some(group) = checks.next().await
                 {
@@ -178,8 +280,8 @@ impl<'a> Run<'a> {
 
     async fn check_group(
         &self,
-        file: &FileInfo,
-        blob: UsedBlob,
+        owner: Owner,
+        blob: KeptBlob,
         page: &GroupPage,
         group: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
@@ -188,12 +290,12 @@ impl<'a> Run<'a> {
         let mut states = holders.iter().flat_map(|holder| &holder.states);
         if states.any(|(_, state)| *state == Some(CopyState::Missing)) {
             // Fails if the file was deleted for good meanwhile. Its copies are then missing for that reason.
-            let page = self.client.tree().locate_page(file.inode, blob.id, group.group).await?;
+            let page = self.locate(owner, blob.number, group.group).await?;
             // A copy has moved if the chunk now has enough others.
             let now = page.groups.first().map_or(&[][..], |group| &group.holders);
             let has_moved = |node, slot| {
                 let mut holders = now.iter().filter(|holder| holder.held.has(slot));
-                holders.clone().count() >= usize::from(file.replication) && holders.all(|holder| holder.node != node)
+                holders.clone().count() >= usize::from(owner.copies) && holders.all(|holder| holder.node != node)
             };
             let is_fine = |holder: &CheckedHolder| {
                 holder.states.iter().all(|(slot, state)| match state {
@@ -204,13 +306,14 @@ impl<'a> Run<'a> {
             if holders.iter().all(is_fine)
                 && let Some(group) = page.groups.first()
             {
-                return Box::pin(self.check_group(file, blob, &page, group)).await;
+                return Box::pin(self.check_group(owner, blob, &page, group)).await;
             }
         }
         let length = |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
-        // The blobs of a file with several extents can have other numbers of copies.
-        let replication = if file.extents <= 1 { file.replication } else { 0 };
-        let checked = CheckedGroup::new(group, replication, &holders, length);
+        let checked = match owner.is_given_up {
+            true => CheckedGroup::without_lost(group, holders, length),
+            false => CheckedGroup::new(group, if owner.is_whole { owner.copies } else { 0 }, &holders, length),
+        };
         self.results.add_group(&checked);
         Ok(checked)
     }
@@ -218,7 +321,7 @@ impl<'a> Run<'a> {
     /// Asks one storage node to check its copies of a group's chunks.
     async fn check_holder(
         &self,
-        blob: UsedBlob,
+        blob: KeptBlob,
         page: &GroupPage,
         group: &GroupLocations,
         holder: &GroupHolder,

@@ -431,7 +431,9 @@ const _: () = {
     assert!(STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS < REQUEST_KEPT_MS / 2);
     // Pages of names and pages of checksums fit into one message.
     assert!(
-        COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * 64 + NAMES_PER_CONTENT_MAX * NAME_BYTES_MAX + LIST_PAGE_BYTES_MAX
+        COUNTED_GROUPS_MAX * NAMES_PER_CONTENT_MAX * 256
+            + 2 * NAMES_PER_CONTENT_MAX * NAME_BYTES_MAX
+            + LIST_PAGE_BYTES_MAX
             < MESSAGE_BYTES_MAX
     );
     assert!(REVOCATIONS_PAGE_MAX * 128 < COMMAND_BYTES_MAX, "a page of the longest names fits the log");

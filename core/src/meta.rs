@@ -6,7 +6,7 @@
 //! chosen storage nodes. `apply` checks these values.
 //!
 //! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `access`, `upkeep`, `log`.
+//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `commit`, `object`, `replica`, `keeper`, `access`, `upkeep`, `log`.
 //!
 //! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
 //!
@@ -32,6 +32,7 @@ mod cluster;
 mod commit;
 mod inode;
 pub mod inspect;
+mod keeper;
 mod log;
 mod object;
 mod record;
@@ -68,6 +69,7 @@ pub use commit::checked::{CheckedCommit, CheckedUpload};
 pub use commit::resume::{OpenGroup, TakeOverUpload};
 pub use commit::small_file::{ReserveIds, SmallBlob, confirm_small_file, small_file_placement};
 pub use commit::upload::{CreateUpload, CreatedUpload};
+pub use keeper::give_up::GiveUpKeeper;
 pub use log::command::{Command, LogCommand, Outcome, Proposal, Tick};
 pub use log::decision::PendingEvents;
 pub use log::digest::extend_digest;

@@ -140,10 +140,10 @@ pub enum FileStatus {
         /// When the upload last made progress, in cluster time.
         progress: ClusterTime,
     },
-    /// The file is committed, or a committed file uses its content.
+    /// A keeper needs the content whose loss raises the alarm, such as a file with a name or an older version.
     Visible,
-    /// The file can still be restored, or such a file uses its content. It is repaired after others with as few
-    /// copies, and not reported as unavailable.
+    /// Only the trash, displaced extents or keepers that are given up need the content. It is repaired after others with as
+    /// few copies, and not reported as unavailable.
     Removed,
     /// Nobody can read the file any more. It is not repaired.
     Gone,

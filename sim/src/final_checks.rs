@@ -6,6 +6,7 @@ use crate::checked_user::{
 };
 use crate::held_upload::UPLOADS_OUTLIVE_NODES;
 use crate::history::Outcome;
+use crate::keepers::TOOLS_COVER_KEEPERS;
 use crate::life::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::linearizability;
 use crate::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM};
@@ -59,6 +60,7 @@ pub const PROMISES: &[(&str, &str)] = &[
     (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
     (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
     (PARTS_ARE_FREED, "No row of a multipart upload stays after it was completed or aborted."),
+    (TOOLS_COVER_KEEPERS, "`verify` and `replication` reach each older version and each part that the tables have."),
     (OPERATIONS_END, "Every operation of a user ends in time, with success or failure."),
     (RECOVERS, "After the faults the cluster becomes healthy without help, and no copies stay pending."),
     (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough copies again without help."),

@@ -22,6 +22,7 @@ mod held_upload;
 mod history;
 mod inspect;
 mod invariant;
+mod keepers;
 pub mod key_value;
 mod life;
 mod linearizability;

@@ -12,6 +12,7 @@ use crate::fault::{Fault, FaultKind};
 use crate::final_checks::{check_every_file, wait_until_replicated};
 use crate::history::Outcome;
 use crate::inspect::InspectionDepth;
+use crate::keepers;
 use crate::mount::{LockedCounters, SharedTree};
 use crate::objects::ObjectUsers;
 use crate::operator;
@@ -134,6 +135,10 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     wait_until_replicated(&cluster, judge).await?;
     tree.finish().await?;
     tenants.finish().await?;
+    keepers::check_verify(&mut cluster, judge, "versioned").await?;
+    for copies in [4, 3].into_iter().filter(|_| plan.moves_copies && plan.shape.storage > 4) {
+        keepers::check_replication(&mut cluster, judge, "versioned", copies).await?;
+    }
     objects.finish(&mut world.random("last objects")).await?;
     cluster.until_parts_are_freed(&shared.oracle).await?;
     if let Some(counters) = counters {

@@ -14,6 +14,7 @@ mod health;
 mod history;
 mod hosts;
 mod interrupted;
+mod keepers;
 mod locks;
 mod member_copies;
 mod member_disks;
@@ -142,6 +143,7 @@ impl Story {
             guards::all(),
             tenants::all(),
             objects::all(),
+            keepers::all(),
             upgrades::all(),
             certificates::all(),
         ]

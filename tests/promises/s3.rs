@@ -7,6 +7,7 @@ mod copies;
 mod gateway;
 mod grants;
 mod guard;
+mod keepers;
 mod listing;
 mod multipart;
 mod objects;

@@ -18,6 +18,7 @@ mod backup;
 mod commit;
 mod forward;
 mod joining;
+mod keeper;
 mod location;
 mod object;
 mod operation;
@@ -338,7 +339,7 @@ impl NamespaceArguments {
             Once::<RaiseLevel>::METHOD => respond(inbound, |request, _| self.raise_level(request, client)).await,
             Once::<SetNote>::METHOD => self.write::<SetNote>(inbound, client).await,
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
-            _ => Box::pin(self.serve_objects(inbound, client)).await,
+            _ => Box::pin(self.serve_keepers(inbound, client)).await,
         }
     }
 

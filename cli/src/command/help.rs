@@ -9,7 +9,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Manage space", &["du", "quota", "abort"]),
     ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
-    ("Maintain the cluster", &["verify", "fsck", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"]),
+    (
+        "Maintain the cluster",
+        &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "upgrade"],
+    ),
     ("Set up a cluster", &["init", "invite", "join", "serve", "disks", "leave", "doctor", "certs", "node"]),
     ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
     ("Shell and manual", &["completions", "man"]),

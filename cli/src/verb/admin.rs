@@ -4,6 +4,7 @@ pub mod dashboard;
 pub mod df;
 pub mod events;
 pub mod fsck;
+pub mod give_up;
 pub mod locks;
 pub mod meta;
 pub mod nodes;

@@ -7,11 +7,10 @@ use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
 use dfs_core::maintenance::{check_left, find_member_risk, find_risk, members_on_hosts};
-use dfs_core::name::FileName;
 use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
-use std::collections::{BTreeMap, BTreeSet};
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, NodeMode, StorageNodeInfo};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,14 +21,14 @@ pub struct DrainProgress {
     pub node: StorageNodeInfo,
     /// The chunks on the node, with the copies that they have elsewhere.
     pub left: ChunkTotals,
-    /// Some of the files with chunks to move.
-    pub files: BTreeSet<(FileKind, FileName)>,
-    /// Some of the files that need more copies than `staying` nodes can have, each with this number of copies. The drain
-    /// cannot end while there is one.
-    pub oversized: BTreeMap<(FileKind, FileName), u8>,
+    /// Some of the keepers with chunks to move.
+    pub files: Vec<FileAtRisk>,
+    /// Some of the keepers that need more copies than `staying` nodes can have. The drain cannot end while there is one.
+    pub oversized: Vec<FileAtRisk>,
     /// Number of storage nodes that are not draining.
     pub staying: usize,
-    /// True while the node may have chunks of open uploads that it reports with its next heartbeat.
+    /// True while the node may have chunks of open uploads that it reports with its next heartbeat. Also true while it is
+    /// suspect, and has the only copies of keepers that are given up: these are lost only if it is dead.
     pub awaits_heartbeat: bool,
 }
 
@@ -81,16 +80,20 @@ impl Admin {
         let (info, staying) = (find(&nodes, node)?.clone(), nodes.iter().filter(|info| info.mode.stays()).count());
         let has_reported = info.silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < draining_for);
         let awaits_heartbeat = has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
-        let (mut files, mut oversized) = (BTreeSet::new(), BTreeMap::new());
-        let remember = |FileAtRisk { name, kind, copies, .. }| {
-            if usize::from(copies) > staying && oversized.len() < DRAIN_FILES_NAMED_MAX {
-                oversized.insert((kind, name.clone()), copies);
-            }
-            if files.len() < DRAIN_FILES_NAMED_MAX {
-                files.insert((kind, name));
+        let (mut files, mut oversized, mut skips_chunks) = (Vec::new(), Vec::new(), false);
+        let remember = |file: FileAtRisk, is_counted: bool| {
+            skips_chunks |= !is_counted;
+            for (list, belongs) in [(&mut oversized, usize::from(file.copies) > staying), (&mut files, true)] {
+                let is_known =
+                    list.iter().any(|known: &FileAtRisk| (known.kind, &known.name) == (file.kind, &file.name));
+                if is_counted && belongs && !is_known && list.len() < DRAIN_FILES_NAMED_MAX {
+                    list.push(file.clone());
+                }
             }
         };
-        let left = self.count_copies(Some(node), remember).await?;
+        let left = self.count_all_copies(Some(node), remember).await?;
+        let is_suspect = skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
+        let awaits_heartbeat = awaits_heartbeat || is_suspect;
         Ok(DrainProgress { node: info, left, files, oversized, staying, awaits_heartbeat })
     }
 

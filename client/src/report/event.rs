@@ -79,7 +79,7 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
         Decision::Purged { .. } => "purge",
-        Decision::RedundancySet { .. } => "redundancy",
+        Decision::RedundancySet { .. } | Decision::KeeperGivenUp { .. } => "redundancy",
     }
 }
 
@@ -156,6 +156,11 @@ fn sentence(decision: &Decision) -> String {
             format!("{by} has {} the access key {id} for {user}", if *is_imported { "imported" } else { "created" })
         }
         Decision::AccessKeyRevoked { by, id, user } => format!("{by} has revoked the access key {id} of {user}"),
+        Decision::KeeperGivenUp { by, place, role, others } => {
+            let others =
+                if *others > 0 { format!(" and {}", count(*others, "other", "others")) } else { String::new() };
+            format!("{by} has given up {place}{}{others}, whose bytes are lost", role.suffix())
+        }
         Decision::Purged { by, place, is_prefix, files, bytes } => {
             let purged = format!("{by} has purged {} ({})", count(*files, "file", "files"), ByteCount(*bytes));
             match &place.name {

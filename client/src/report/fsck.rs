@@ -1,11 +1,15 @@
 //! The report about files that lack replicas, according to the metadata.
 
+use super::KeeperReport;
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{ChunkTotals, Health, StorageNodeInfo};
+use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, StorageNodeInfo};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Keepers with the sums over their blobs, by their text.
+pub type KeepersAtRisk = BTreeMap<String, FileAtRisk>;
 
 /// The chunks of the cluster, and the files whose chunks are at risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -26,8 +30,11 @@ pub struct FsckReport {
     /// The ids of the directories whose recorded usage differs from their entries, at most 1,000. Null unless an administrator
     /// runs the command.
     pub wrong_usage: Option<Vec<u64>>,
-    /// The files with chunks at risk, ordered by name. Of copies of the same file, at most eight are listed.
+    /// The files, older versions, parts and held files with chunks at risk, ordered by name. Of copies of the same file, at
+    /// most eight are listed.
     pub files: Vec<FileAtRiskReport>,
+    /// The same for what raises no alarm, and is not in the totals: the trash, displaced bytes, open uploads, and what is given up.
+    pub others: Vec<FileAtRiskReport>,
 }
 
 impl FsckReport {
@@ -35,12 +42,11 @@ impl FsckReport {
     #[must_use]
     pub fn new(
         totals: ChunkTotals,
-        files: &BTreeMap<FileName, ChunkTotals>,
+        [files, others]: [&KeepersAtRisk; 2],
         truncated: bool,
         unchecked_nodes: &[String],
         wrong_usage: Option<&BTreeSet<InodeId>>,
     ) -> FsckReport {
-        let files = files.iter().map(|(name, file)| FileAtRiskReport { name: name.clone(), at_risk: (*file).into() });
         FsckReport {
             at_risk: totals.into(),
             chunks: totals.chunks,
@@ -48,7 +54,8 @@ impl FsckReport {
             truncated,
             unchecked_nodes: unchecked_nodes.to_vec(),
             wrong_usage: wrong_usage.map(|wrong| wrong.iter().map(|directory| directory.0).collect()),
-            files: files.collect(),
+            files: files.values().map(FileAtRiskReport::from).collect(),
+            others: others.values().map(FileAtRiskReport::from).collect(),
         }
     }
 }
@@ -59,9 +66,25 @@ pub struct FileAtRiskReport {
     /// The name of the file.
     #[schemars(with = "String")]
     pub name: FileName,
+    /// What it is. All its fields are null at format level 1.
+    #[serde(flatten)]
+    pub keeper: KeeperReport,
+    /// True if an administrator has given it up.
+    pub given_up: bool,
     /// Its chunks at risk.
     #[serde(flatten)]
     pub at_risk: ChunksAtRisk,
+}
+
+impl From<&FileAtRisk> for FileAtRiskReport {
+    fn from(file: &FileAtRisk) -> FileAtRiskReport {
+        FileAtRiskReport {
+            name: file.keeper().map_or(&file.name, |keeper| &keeper.name).clone(),
+            keeper: file.keeper().map(|keeper| keeper.role.into()).unwrap_or_default(),
+            given_up: file.is_given_up(),
+            at_risk: file.totals.into(),
+        }
+    }
 }
 
 /// Numbers of chunks whose replicas are too few or badly placed.

@@ -18,6 +18,13 @@ pub struct UsageReport {
     pub files: u64,
     /// Number of directories below it.
     pub directories: u64,
+    /// The stored bytes of its older versions, parts and held files. Quotas count them too. Null unless it is a bucket, or has a
+    /// quota or grants; `du --keepers` works for every directory.
+    pub kept_bytes: Option<u64>,
+    /// The bytes that its open uploads have reserved. Null in the same cases.
+    pub reserved_bytes: Option<u64>,
+    /// The stored bytes of its trash. Null in the same cases.
+    pub trash_bytes: Option<u64>,
     /// Its own quota of stored bytes.
     pub limit_bytes: Option<u64>,
     /// Its own quota of files and directories.
@@ -33,7 +40,7 @@ pub struct QuotaReport {
     pub id: u64,
     /// The limit for stored bytes, without replicas.
     pub limit_bytes: Option<u64>,
-    /// The stored bytes of its files, including deleted ones that mounts hold.
+    /// The stored bytes of its files, including older versions, parts, and deleted files that mounts hold.
     pub used_bytes: u64,
     /// The bytes that unfinished uploads have reserved.
     pub reserved_bytes: u64,
@@ -53,10 +60,21 @@ impl UsageReport {
     /// Describes the usage of the file with this name, or of the directory with this prefix.
     #[must_use]
     pub fn new(name: &NameBytes, usage: &Usage) -> UsageReport {
-        let Usage { files, directories, bytes, stored_bytes, quota, .. } = *usage;
+        let Usage { files, directories, bytes, stored_bytes, quota, unnamed, .. } = *usage;
         let name = name.or_root().to_string();
         let (limit_bytes, limit_files) = (quota.bytes, quota.files);
-        UsageReport { name, stored_bytes, size_bytes: bytes, files, directories, limit_bytes, limit_files }
+        UsageReport {
+            name,
+            stored_bytes,
+            size_bytes: bytes,
+            files,
+            directories,
+            kept_bytes: unnamed.map(|it| it.kept_bytes),
+            reserved_bytes: unnamed.map(|it| it.reserved_bytes),
+            trash_bytes: unnamed.map(|it| it.trash_bytes),
+            limit_bytes,
+            limit_files,
+        }
     }
 }
 

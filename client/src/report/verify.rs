@@ -1,5 +1,6 @@
 //! The report about a verification of replicas.
 
+use super::KeeperReport;
 use crate::verification::{AffectedFile, CopyCounts, VerificationReport};
 use dfs_core::id::{InodeId, NodeName};
 use dfs_core::name::FileName;
@@ -11,6 +12,11 @@ use serde::Serialize;
 pub struct VerifyReport {
     /// Number of files that were verified.
     pub files: u64,
+    /// Number of older versions, parts, held files, files in the trash or with displaced bytes, and open uploads that were
+    /// verified. Null if the metadata leader runs release 0.1.0, which cannot list them.
+    pub other_keepers: Option<u64>,
+    /// Number of those that were skipped, because the caller may not read them.
+    pub denied_keepers: u64,
     /// Number of files that others deleted meanwhile, and that can no longer be restored.
     pub deleted_files: u64,
     /// The total size of the files whose replicas were checked.
@@ -19,6 +25,8 @@ pub struct VerifyReport {
     pub chunks: u64,
     /// Number of chunks without an intact replica.
     pub lost_chunks: u64,
+    /// Number of further such chunks, whose keepers are given up.
+    pub given_up_chunks: u64,
     /// Number of replicas that uploads or repair have yet to make, also in place of those that an earlier `verify` has
     /// reported.
     pub copies_to_make: u64,
@@ -45,6 +53,9 @@ impl VerifyReport {
         });
         VerifyReport {
             files: found.files,
+            other_keepers: (!found.is_partial).then(|| found.others.values().sum()),
+            denied_keepers: found.denied,
+            given_up_chunks: found.given_up_chunks,
             deleted_files: found.gone,
             file_bytes: found.bytes,
             chunks: found.chunks,
@@ -102,9 +113,12 @@ pub struct AffectedFileReport {
     /// The name of the file.
     #[schemars(with = "String")]
     pub name: FileName,
-    /// The inode number.
-    #[schemars(with = "u64")]
-    pub id: InodeId,
+    /// The inode number; null for an open upload.
+    #[schemars(with = "Option<u64>")]
+    pub id: Option<InodeId>,
+    /// What it is.
+    #[serde(flatten)]
+    pub keeper: KeeperReport,
     /// Number of damaged replicas.
     pub damaged: u64,
     /// Number of replicas that their node does not have.
@@ -119,7 +133,8 @@ impl From<&AffectedFile> for AffectedFileReport {
     fn from(file: &AffectedFile) -> AffectedFileReport {
         AffectedFileReport {
             name: file.name.clone(),
-            id: file.revision.inode,
+            id: file.inode,
+            keeper: file.role.into(),
             damaged: file.problems.damaged,
             missing: file.problems.missing,
             not_checked: file.problems.unchecked,

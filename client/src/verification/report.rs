@@ -1,10 +1,10 @@
 //! The results of a verification.
 
-use dfs_core::id::{NodeId, Revision};
+use dfs_core::id::{InodeId, NodeId};
 use dfs_core::mask::ChunkMask;
 use dfs_core::name::FileName;
 use dfs_core::wire::chunk::CopyState;
-use dfs_core::wire::metadata::{FileInfo, GroupLocations};
+use dfs_core::wire::metadata::{GroupLocations, KeeperKind, KeeperRole};
 use dfs_transport::lock::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +21,20 @@ pub struct Verification(Arc<Mutex<VerificationReport>>);
 pub struct VerificationReport {
     /// Number of files that were verified.
     pub files: u64,
+    /// Number of other keepers that were verified, by their kind.
+    pub others: BTreeMap<KeeperKind, u64>,
+    /// True if the metadata leader runs a release that cannot list these.
+    pub is_partial: bool,
+    /// Number of them that the caller may not read.
+    pub denied: u64,
     /// Number of files that others deleted for good meanwhile.
     pub gone: u64,
     /// Number of chunks of these files. Chunks that several files use are counted once.
     pub chunks: u64,
     /// Number of chunks of which no copy is intact. Without repair from another source, their files are damaged.
     pub lost_chunks: u64,
+    /// Number of further such chunks, whose keepers are given up.
+    pub given_up_chunks: u64,
     /// Number of copies that uploads or repair have yet to make. Copies of files with several extents are not
     /// counted.
     pub copies_to_make: u64,
@@ -55,13 +63,15 @@ pub struct CopyCounts {
     pub unchecked: u64,
 }
 
-/// A file with damaged or missing copies.
+/// A file or other keeper with damaged or missing copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedFile {
     /// The name of the file.
     pub name: FileName,
-    /// The revision that was verified.
-    pub revision: Revision,
+    /// What it is.
+    pub role: KeeperRole,
+    /// Its file; absent for an open upload.
+    pub inode: Option<InodeId>,
     /// What is wrong with its copies.
     pub problems: CopyProblems,
 }
@@ -122,6 +132,7 @@ impl Verification {
         let mut report = self.0.lock();
         report.chunks += group.chunks;
         report.lost_chunks += group.lost_chunks;
+        report.given_up_chunks += group.given_up_chunks;
         report.copies_to_make += group.copies_to_make;
         report.bytes += group.bytes;
         for (node, copies) in &group.nodes {
@@ -138,15 +149,27 @@ impl Verification {
         self.0.lock().gone += 1;
     }
 
-    pub(super) fn add_file(&self, info: &FileInfo, problems: CopyProblems) {
+    pub(super) fn add_denied(&self) {
+        self.0.lock().denied += 1;
+    }
+
+    pub(super) fn set_partial(&self) {
+        self.0.lock().is_partial = true;
+    }
+
+    pub(super) fn add_keeper(&self, name: &FileName, role: KeeperRole, inode: Option<InodeId>, problems: CopyProblems) {
         let mut report = self.0.lock();
-        report.files += 1;
+        if role == KeeperRole::File {
+            report.files += 1;
+        } else {
+            *report.others.entry(role.kind()).or_default() += 1;
+        }
         if problems.damaged + problems.missing + problems.lost_chunks == 0 {
             return;
         }
         report.affected_files += 1;
         if report.affected.len() < AFFECTED_FILES_MAX {
-            report.affected.push(AffectedFile { name: info.name.clone(), revision: info.revision(), problems });
+            report.affected.push(AffectedFile { name: name.clone(), role, inode, problems });
         }
     }
 }
@@ -173,6 +196,7 @@ pub(super) struct CheckedHolder {
 pub(super) struct CheckedGroup {
     chunks: u64,
     lost_chunks: u64,
+    given_up_chunks: u64,
     copies_to_make: u64,
     bytes: u64,
     nodes: Vec<(NodeId, CopyCounts)>,
@@ -217,9 +241,24 @@ impl CheckedGroup {
             chunks: group.chunks.len() as u64,
             copies_to_make: to_make.sum(),
             lost_chunks: slots.clone().filter(|slot| !kept.has(*slot)).count() as u64,
+            given_up_chunks: 0,
             bytes: slots.map(|slot| u64::from(length(slot))).sum(),
             nodes,
         }
+    }
+
+    /// Like [`CheckedGroup::new`] for a keeper that is given up. Chunks without an intact copy are only counted.
+    pub(super) fn without_lost(
+        group: &GroupLocations,
+        mut holders: Vec<CheckedHolder>,
+        length: impl Fn(u32) -> u32,
+    ) -> CheckedGroup {
+        let states = holders.iter().flat_map(|holder| &holder.states);
+        let intact = states.filter(|(_, state)| matches!(state, Some(CopyState::Intact { .. })));
+        let intact = intact.fold(ChunkMask::EMPTY, |all, (slot, _)| all.union(ChunkMask::of(*slot)));
+        holders.iter_mut().for_each(|holder| holder.states.retain(|(slot, _)| intact.has(*slot)));
+        let checked = CheckedGroup::new(group, 0, &holders, length);
+        CheckedGroup { lost_chunks: 0, given_up_chunks: checked.lost_chunks, ..checked }
     }
 
     pub(super) fn problems(&self) -> CopyProblems {
@@ -235,9 +274,7 @@ impl CheckedGroup {
 mod tests {
     use super::*;
     use dfs_core::checksum::Digest;
-    use dfs_core::id::{BlobId, BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId};
-    use dfs_core::time::WallTime;
-    use dfs_core::unit::ChunkSize;
+    use dfs_core::id::{BlobId, BlobNumber, Epoch, GroupIndex};
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 
     const GOOD: Option<CopyState> = Some(CopyState::Intact { checksum: Digest([1; 32]) });
@@ -288,26 +325,11 @@ mod tests {
 
     #[test]
     fn a_report_lists_files_with_damaged_copies() {
-        let info = FileInfo {
-            extended: Default::default(),
-            data_bytes: 0,
-            stored_bytes: 0,
-            inode: InodeId(2),
-            commit: CommitNumber(1),
-            changed: WallTime(0).into(),
-            links: 1,
-            blob: Some(BlobNumber(1)),
-            name: FileName::new("a").unwrap(),
-            size: 100,
-            chunk_size: ChunkSize::default(),
-            replication: 1,
-            attributes: WallTime(0).into(),
-            extents: 0,
-        };
+        let name = FileName::new("a").unwrap();
         let verification = Verification::default();
         for state in [GOOD, None, Some(CopyState::Damaged)] {
             let problems = checked(&[[state]]).problems();
-            (0..AFFECTED_FILES_MAX).for_each(|_| verification.add_file(&info, problems));
+            (0..AFFECTED_FILES_MAX).for_each(|_| verification.add_keeper(&name, KeeperRole::File, None, problems));
         }
         let report = verification.report();
         assert_eq!((report.files, report.affected_files, report.affected.len()), (3000, 1000, 1000));

@@ -10,6 +10,10 @@ use super::FormatLevel;
 pub enum Behaviour {
     /// `apply` writes the events of rights, keys, quotas and purges. Before, the leader wrote them in a later entry.
     EventsInApply,
+    /// Each older version and each part has a row with its bucket and its key.
+    IndexesKeepers,
+    /// A blob gets fewer copies when the version that has asked for more is removed, and keepers can be given up.
+    FollowsKeepers,
 }
 
 impl Behaviour {
@@ -18,6 +22,7 @@ impl Behaviour {
     pub const fn level(self) -> FormatLevel {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
+            Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
         }
     }
 }

@@ -12,6 +12,7 @@ pub mod bucket;
 pub mod bucket_setting;
 pub mod change;
 pub mod grant;
+mod keeper;
 pub mod key;
 mod listing;
 mod lock;

@@ -9,6 +9,8 @@ pub mod extent_removal;
 pub mod grants;
 pub mod hold;
 pub mod inodes;
+pub mod keeper;
+pub mod kept_index;
 pub mod mark;
 pub mod need;
 pub mod quota;

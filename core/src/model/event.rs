@@ -327,6 +327,17 @@ pub enum Decision {
         /// Their total size.
         bytes: u64,
     },
+    /// An administrator gave up a keeper whose bytes are lost.
+    KeeperGivenUp {
+        /// The name of the administrator.
+        by: String,
+        /// Its file and its name.
+        place: EventPlace,
+        /// What it was.
+        role: super::KeeperRole,
+        /// Number of further keepers that were given up right after it.
+        others: u64,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -349,6 +360,7 @@ impl Decision {
             | Decision::BucketCreated { place, .. }
             | Decision::BucketRemoved { place, .. }
             | Decision::Purged { place, .. }
+            | Decision::KeeperGivenUp { place, .. }
             | Decision::RedundancySet { place, .. } => Some(place),
             Decision::UserAdded { home: Some((place, _)), .. } => Some(place),
             _ => None,
@@ -371,6 +383,9 @@ impl Decision {
             ) if (&*by, &*place, &*is_prefix) == (user, name, kind) => {
                 (*files, *bytes) = (*files + more, bytes.saturating_add(*size));
             }
+            (Decision::KeeperGivenUp { by, others, .. }, Decision::KeeperGivenUp { by: user, .. }) if by == user => {
+                *others += 1;
+            }
             _ => return false,
         }
         true
@@ -380,7 +395,7 @@ impl Decision {
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {
-            Decision::Purged { .. } => FormatLevel::SECOND,
+            Decision::Purged { .. } | Decision::KeeperGivenUp { .. } => FormatLevel::SECOND,
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
             | Decision::MetadataNodeRemoved { .. }
@@ -469,6 +484,7 @@ impl Decision {
             | Decision::BucketRemoved { .. }
             | Decision::BucketLimitSet { .. }
             | Decision::Purged { .. }
+            | Decision::KeeperGivenUp { .. }
             | Decision::UnknownChunksDiscarded { .. } => None,
         }
     }

@@ -12,6 +12,7 @@ mod event;
 mod file;
 mod forward;
 mod joining;
+mod keeper;
 mod listing;
 mod object;
 mod once;
@@ -30,6 +31,7 @@ pub use event::*;
 pub use file::*;
 pub use forward::*;
 pub use joining::*;
+pub use keeper::*;
 pub use listing::*;
 pub use object::*;
 pub use once::Once;
@@ -41,7 +43,7 @@ pub use upload::*;
 pub use usage::*;
 
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
-pub use crate::model::{access::*, access_key::*, bucket::*, joining::*, object::*};
+pub use crate::model::{access::*, access_key::*, bucket::*, joining::*, keeper::*, object::*};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*};
 

@@ -23,6 +23,8 @@ pub struct ObjectTables {
     pub ended: BTreeMap<u64, MultipartId>,
     /// The parts from which a version was made, by the commit that created it.
     pub version_parts: BTreeMap<(CommitNumber, u32), PartInfo>,
+    /// The versions that an administrator has given up, by the commit that created them.
+    pub given_up: BTreeMap<CommitNumber, ()>,
 }
 
 impl ObjectTables {
@@ -48,6 +50,7 @@ impl ObjectTables {
             StateRecord::Part(key, file) => set_row(&mut self.parts, key, file, exists),
             StateRecord::EndedMultipart(number, upload) => set_row(&mut self.ended, number, upload, exists),
             StateRecord::VersionPart(key, part) => set_row(&mut self.version_parts, key, part, exists),
+            StateRecord::GivenUp(created, ()) => set_row(&mut self.given_up, created, (), exists),
             _ => {}
         }
     }

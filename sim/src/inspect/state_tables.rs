@@ -217,11 +217,14 @@ impl StateTables {
         first.into_iter().chain(others.take_while(move |(used, _)| *used == blob).map(|(_, user)| *user))
     }
 
-    /// True if a file with a name uses this blob.
+    /// True if a file with a name, an older version or a part has bytes of this blob, and is not given up.
     pub fn has_named_user(&self, blob: BlobNumber) -> bool {
         self.users(blob).any(|VersionId { inode, created }| {
-            let file = self.inodes.get(&inode).filter(|file| file.first_link().is_some());
-            file.and_then(InodeRecord::version).is_some_and(|version| version.created == created)
+            let is_listed = |file: &&InodeRecord| matches!(file.place, InodePlace::Linked { .. } | InodePlace::Kept(_));
+            let version = self.inodes.get(&inode).filter(is_listed).and_then(InodeRecord::version);
+            version.is_some_and(|version| version.created == created)
+                && self.shares.get(&(created, blob)).is_none_or(|share| share.current > 0)
+                && !self.objects.given_up.contains_key(&created)
         })
     }
 

@@ -41,7 +41,7 @@ impl<'s> Stage<'s> {
     pub async fn expect_oversized(&self, node: Nodes, names: &[&str]) {
         let are_named = async {
             let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
-            let named: Vec<String> = progress.oversized.keys().map(|(_, name)| name.to_string()).collect();
+            let named: Vec<String> = progress.oversized.iter().map(ToString::to_string).collect();
             require(named == names, || format!("it names {named:?}"))
         };
         self.step(format_args!("the drain waits for {names:?}"), are_named).await;

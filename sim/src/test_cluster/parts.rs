@@ -1,7 +1,7 @@
 //! Waits until the metadata has freed the parts of multipart uploads.
 
 use super::TestCluster;
-use crate::inspect::InspectionDepth;
+use crate::inspect::{InspectionDepth, NewestState};
 use crate::objects::PARTS_ARE_FREED;
 use crate::oracle::Oracle;
 use crate::verdict::{Failure, Verdict};
@@ -12,12 +12,18 @@ use tokio::time::{Instant, sleep};
 const FREED_WITHIN: Duration = Duration::from_secs(600);
 
 impl TestCluster {
+    /// Returns the newest metadata state that the last check of the invariants has read.
+    #[must_use]
+    pub fn newest_state(&self) -> Option<&NewestState> {
+        self.invariants.view().newest_state.as_ref()
+    }
+
     /// Waits until the metadata has no multipart upload and no part of one.
     pub async fn until_parts_are_freed(&mut self, oracle: &Oracle) -> Verdict {
         let began = Instant::now();
         loop {
             self.check_invariants(oracle, InspectionDepth::Changes)?;
-            let state = self.invariants.view().newest_state.as_ref();
+            let state = self.newest_state();
             let left = state.map(|state| state.tables.objects.unfinished_rows());
             if left == Some(0) {
                 self.tally.checked(PARTS_ARE_FREED, 1);

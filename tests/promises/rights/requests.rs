@@ -256,6 +256,16 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Name, ListFiles { prefix: prefix.clone(), after: None, limit: 9 }),
         case(By::Name, ListUploads { prefix: prefix.clone(), after: None, limit: 9 }),
         case(By::Name, ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit: 9 }),
+        case(
+            By::Name,
+            ListKeepers {
+                kind: KeeperKind::Trash,
+                names: KeeperNames { prefix: prefix.clone(), is_whole: false },
+                after: None,
+            },
+        ),
+        case(By::Id, ListKeptBlobs { keeper: KeeperId::Version(file.inode, file.commit), after: None }),
+        case(By::Id, it.once(SetKeeperCopies { keeper: KeeperId::Version(file.inode, file.commit), copies: Some(1) })),
         case(By::Name, it.once(Purge { prefix, whole_name: false })),
         case(By::Id, StatFile { target: FileTarget::Revision(file.revision()) }),
         case(By::Id, StatFile { target: FileTarget::Inode(it.deleted) }),
@@ -269,6 +279,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Id, it.once(Commit::whole(CommitTarget::Inode(it.deleted), Expect::Any, 0))),
         case(By::Upload, AllocateGroup { blob: upload, nonce: NONCE, group, epoch, excluded: vec![], reports: vec![] }),
         case(By::Upload, LocateUpload { blob: upload, nonce: NONCE, first: group, limit: 1 }),
+        case(By::Upload, LocateOpenBlob { blob: upload, first: group }),
         case(By::Upload, AbortUpload { blob: upload, nonce: None }),
         // The tokens are those of other users.
         case(By::Id, HeldChunks { placement: placement.clone() }),

@@ -36,7 +36,13 @@ fn snapshot(storage_nodes: u64, name: &str) -> Snapshot {
     });
     let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, None)];
     let lacking = LackingChunks([1; 8]);
-    let file = DegradedFile { name: FileName::new(name).unwrap(), kind: FileKind::Named, copies: 3, lacking };
+    let file = DegradedFile {
+        name: FileName::new(name).unwrap(),
+        kind: FileKind::Named,
+        copies: 3,
+        lacking,
+        keeper: None.into(),
+    };
     let address = storage_node(1).address.address;
     let started = |number| {
         let (node, start, location) = (NodeId(1), StartKind::Joined, location.clone());
@@ -88,6 +94,7 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let map = ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
     let node = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
     let usage = |stored_bytes| Usage {
+        unnamed: None.into(),
         inode: file_info("a", 0).inode,
         files: 1,
         directories: 1,

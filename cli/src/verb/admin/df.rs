@@ -3,24 +3,30 @@
 use crate::command::connect::ClusterArgs;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
+use crate::verb::file::du::keepers::{self, KeeperUsageReport};
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
+use dfs_core::id::InodeId;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::ClusterSummary;
+use dfs_core::wire::metadata::{ClusterSummary, FileTarget, KeeperNames};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 const EXAMPLES: &str = "\
 Examples:
   dfs-cli df
+  dfs-cli df --keepers
   dfs-cli df --json | jq .usable.free_bytes
 
-The first row is the space for files with the default number of copies. The second row is the disks, with everything else that is on them. Only storage nodes that are alive count; `dfs-cli nodes` shows each of them.";
+The first row is the space for files with the default number of copies. The second row is the disks, with everything else that is on them. Only storage nodes that are alive count; `dfs-cli nodes` shows each of them. The size of the files includes older versions and parts; --keepers tells them apart.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
 pub struct DfArgs {
+    /// Also show the bytes of files, older versions, the trash and all other keepers
+    #[arg(long)]
+    keepers: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -45,10 +51,12 @@ pub struct SpaceReport {
     replication: u8,
     /// Number of files.
     files: u64,
-    /// Their total size, without copies.
+    /// Their total size with that of older versions and parts, without copies.
     file_bytes: u64,
     /// Total size of the deleted and replaced files that can be restored.
     restorable_bytes: u64,
+    /// What each kind of keeper stores, as far as the caller may list it. Null without `--keepers`.
+    keepers: Option<Vec<KeeperUsageReport>>,
 }
 
 /// An amount of space.
@@ -77,6 +85,7 @@ impl From<ClusterSummary> for SpaceReport {
             files: summary.files,
             file_bytes: summary.file_bytes,
             restorable_bytes: summary.restorable_bytes,
+            keepers: None,
         }
     }
 }
@@ -85,7 +94,14 @@ impl DfArgs {
     pub fn run(self) -> Result<(), Failure> {
         let report: SpaceReport = run_with_client(
             |world| self.cluster.client(world),
-            async |_, client| Ok(client.admin().status().await?.into()),
+            async |_, client| {
+                let mut report = SpaceReport::from(client.admin().status().await?);
+                if self.keepers {
+                    let files = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
+                    report.keepers = Some(keepers::sum_up(client.tree(), KeeperNames::default(), &files).await?);
+                }
+                Ok(report)
+            },
         )?;
         show(self.json, || &report, || text(&report))
     }
@@ -101,7 +117,8 @@ fn text(report: &SpaceReport) -> String {
         table.row([&what, &ByteCount(total_bytes), &ByteCount(used_bytes), &ByteCount(free_bytes), &full]);
     }
     let (bytes, deleted) = (ByteCount(report.file_bytes), ByteCount(report.restorable_bytes));
-    format!("{table}\n{} ({bytes}); {deleted} can be undeleted\n", count(report.files, "file", "files"))
+    let keepers = report.keepers.as_ref().map(|sums| format!("\n{}", keepers::table(sums))).unwrap_or_default();
+    format!("{table}\n{} ({bytes}); {deleted} can be undeleted\n{keepers}", count(report.files, "file", "files"))
 }
 
 #[cfg(test)]
@@ -111,7 +128,15 @@ mod tests {
     #[test]
     fn the_space_for_files_comes_first() {
         let (usable, disks) = (SpaceFigures::new(4 << 30, 3 << 30), SpaceFigures::new(0, 0));
-        let report = SpaceReport { usable, disks, replication: 3, files: 1, file_bytes: 2048, restorable_bytes: 0 };
+        let report = SpaceReport {
+            usable,
+            disks,
+            replication: 3,
+            files: 1,
+            file_bytes: 2048,
+            restorable_bytes: 0,
+            keepers: None,
+        };
         assert_eq!(
             text(&report).lines().collect::<Vec<_>>(),
             [

@@ -1,4 +1,4 @@
-//! `fsck`: lists the files that lack live copies, from the metadata alone. It also recomputes the sums of usage.
+//! `fsck`: lists the files and other keepers that lack live copies, from the metadata alone. It also recomputes the sums of usage.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::exit::Exit;
@@ -8,11 +8,9 @@ use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::ClientError;
-use dfs_client::report::{FsckReport, unchecked_nodes};
-use dfs_core::name::FileName;
+use dfs_client::report::{FsckReport, KeepersAtRisk, unchecked_nodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
-use std::collections::BTreeMap;
 
 /// Maximum number of files that are listed.
 const FILES_MAX: usize = 1_000_000;
@@ -23,6 +21,8 @@ Examples:
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
 A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.
+
+Older versions, parts and held files count like files. The trash, displaced bytes, open uploads and what was given up are listed apart, and do not change the exit code.
 
 For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a recorded sum differs.";
 
@@ -41,10 +41,12 @@ pub struct FsckArgs {
 
 impl FsckArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let mut files: BTreeMap<FileName, ChunkTotals> = BTreeMap::new();
-        let add = |file: FileAtRisk| {
-            if files.len() < FILES_MAX && (file.totals.unavailable > 0 || !self.unavailable) {
-                *files.entry(file.name).or_default() += file.totals;
+        let (mut files, mut others) = (KeepersAtRisk::new(), KeepersAtRisk::new());
+        let add = |file: FileAtRisk, is_counted: bool| {
+            let list = if is_counted { &mut files } else { &mut others };
+            if list.len() < FILES_MAX && (file.totals.unavailable > 0 || !self.unavailable) {
+                let text = format!("{file}{}", if file.is_given_up() { ", given up" } else { "" });
+                list.entry(text).and_modify(|known| known.totals += file.totals).or_insert(file);
             }
         };
         let (unchecked, totals, wrong_usage) = run_with_client(
@@ -52,7 +54,7 @@ impl FsckArgs {
             async |_, client| {
                 // In this order, a node that finishes its check meanwhile is still named.
                 let unchecked = unchecked_nodes(&client.admin().nodes().await?.storage);
-                let totals = client.admin().count_copies(None, add).await?;
+                let totals = client.admin().count_all_copies(None, add).await?;
                 let wrong_usage = match client.admin().check_usage().await {
                     Err(ClientError::Refused(Refusal::NotPermitted)) => None,
                     checked => Some(checked?),
@@ -60,8 +62,9 @@ impl FsckArgs {
                 Ok((unchecked, totals, wrong_usage))
             },
         )?;
-        let report = || FsckReport::new(totals, &files, files.len() == FILES_MAX, &unchecked, wrong_usage.as_ref());
-        show(self.json, report, || text(totals, &files, &unchecked))?;
+        let (lists, is_cut) = ([&files, &others], files.len().max(others.len()) == FILES_MAX);
+        let report = || FsckReport::new(totals, lists, is_cut, &unchecked, wrong_usage.as_ref());
+        show(self.json, report, || text(totals, lists, is_cut, &unchecked))?;
         if let Some(first) = wrong_usage.iter().flatten().next().filter(|_| totals.unavailable == 0) {
             let directories = count(wrong_usage.iter().flatten().count() as u64, "directory", "directories");
             return Err(Failure::new(
@@ -75,19 +78,24 @@ impl FsckArgs {
             (0, 0) => Ok(()),
             (0, chunks) => Err(Failure::new(Exit::Incomplete, format_args!("{} too few live copies", have(chunks)))
                 .hint("`dfs-cli status` shows the progress of repair")),
-            (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks)))
-                .hint("`dfs-cli why NAME` shows where the copies were, and what to do")),
+            (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks))).hint(
+                "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost",
+            )),
         }
     }
 }
 
-fn text(totals: ChunkTotals, files: &BTreeMap<FileName, ChunkTotals>, unchecked: &[String]) -> String {
-    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", "FILE"]);
-    for (name, file) in files {
-        table.row([&file.unavailable, &file.under_replicated, &file.misplaced, name]);
+fn table(heading: &'static str, files: &KeepersAtRisk) -> String {
+    let mut table = Table::new([">UNAVAILABLE", ">UNDER-REPLICATED", ">MISPLACED", heading]);
+    for (name, FileAtRisk { totals, .. }) in files {
+        table.row([&totals.unavailable, &totals.under_replicated, &totals.misplaced, name]);
     }
-    let table = if files.is_empty() { String::new() } else { table.to_string() };
-    let more = if files.len() == FILES_MAX { "more files are not listed\n" } else { "" };
+    if files.is_empty() { String::new() } else { table.to_string() }
+}
+
+fn text(totals: ChunkTotals, [files, others]: [&KeepersAtRisk; 2], is_cut: bool, unchecked: &[String]) -> String {
+    let table = table("FILE", files) + &table("NOT COUNTED", others);
+    let more = if is_cut { "more files are not listed\n" } else { "" };
     let ChunkTotals { chunks, under_replicated, unavailable, misplaced, copies, .. } = totals;
     let copies = count(copies, "live copy", "live copies");
     let unchecked = match unchecked {

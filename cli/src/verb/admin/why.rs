@@ -12,23 +12,25 @@ use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
-use dfs_client::{Client, FileName};
+use dfs_client::{Client, ClientError, FileName};
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
 use dfs_core::repair::{ChunkExplanation, NodeVerdict, WaitReason};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::membership::CopyReason;
-use dfs_core::wire::metadata::{ChunkTotals, ExplainChunks, Extent, Health, NodeMode, ReceiptFilter, StorageNodeInfo};
+use dfs_core::wire::metadata::{
+    ChunkTotals, ExplainChunks, Extent, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
+};
 use report::{ChunkAnswer, WhyReport};
 
-/// Maximum number of receipts and of events that are shown.
+/// Maximum number of receipts, of events and of other keepers that are shown.
 const HISTORY_MAX: usize = 8;
 /// Maximum number of storage nodes that are shown for a chunk.
 const NODES_MAX: usize = 32;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state
+  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state, and its older versions that lack copies
   dfs-cli why 17:3                a chunk as BLOB:INDEX, as in `stat -v`, errors and logs
   dfs-cli why storage-2";
 
@@ -81,16 +83,54 @@ impl WhyArgs {
 }
 
 async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
-    let info = client.tree().stat(name).await?;
+    let mut others = other_keepers(client, &name).await?;
+    let info = match client.tree().stat(name).await {
+        // A key that is deleted can still have older versions.
+        Err(ClientError::NotFound { .. }) if !others.is_empty() => {
+            let (keeper, worst) = others.remove(0);
+            let file = vec![format!("{keeper}; no chunk under this name is in a worse state than this one")];
+            return Ok(WhyReport::File { file, worst: chunk(client, &worst).await?, others: lacking(&others) });
+        }
+        info => info?,
+    };
+    let others = lacking(&others);
     let ranges = client.tree().extents(info.revision()).await?.iter().map(chunk_range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
         let what = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(WhyReport::FileWithoutChunks {
             file: vec![format!("{} is {what}, and needs no storage node", info.name)],
+            others,
         });
     };
     let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
-    Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await? })
+    Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
+}
+
+/// Returns the other keepers of a name that are in the worst state, each with its worst chunk, and the worst first.
+async fn other_keepers(client: &Client, name: &FileName) -> Result<Vec<(Keeper, ChunkExplanation)>, Failure> {
+    let (mut listing, mut found) =
+        (client.tree().keepers(KeeperNames { prefix: name.into(), is_whole: true }), Vec::new());
+    while let Some(listed) = listing.next().await? {
+        let blobs = if listed.may_read { client.tree().kept_blobs(&listed).await? } else { None };
+        let range = |blob: &KeptBlob| {
+            let last = u32::try_from(blob.chunk_size.chunk_count(blob.size).checked_sub(1)?).ok()?;
+            Some(ExplainChunks { blob: blob.number, first: ChunkIndex(0), last: ChunkIndex(last) })
+        };
+        let worst = client.admin().explain(blobs.iter().flatten().filter_map(range).collect()).await?;
+        found.extend(worst.map(|worst| (listed.keeper, worst)));
+        found.sort_by_key(|(_, worst)| worst.rank());
+        found.truncate(HISTORY_MAX);
+    }
+    Ok(found)
+}
+
+fn lacking(keepers: &[(Keeper, ChunkExplanation)]) -> Vec<String> {
+    let lacking = keepers.iter().filter(|(_, worst)| worst.waits.is_some());
+    lacking.map(|(keeper, worst)| format!("{keeper}: {}", live_copies(worst))).collect()
+}
+
+fn live_copies(told: &ChunkExplanation) -> String {
+    format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)
 }
 
 async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
@@ -107,7 +147,8 @@ async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, 
     let receipts = receipts(client, ReceiptFilter::Chunk(told.chunk.blob.number, told.chunk.index)).await?;
     let placed = "none is kept; at an upload, nodes are chosen by failure domain, free space and load";
     Ok(ChunkAnswer {
-        chunk: vec![format!("{} has {} of {} live copies", told.chunk, told.live, told.replication)],
+        chunk: vec![live_copies(told)],
+        keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
         waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
         next: vec![next_for_chunk(told).to_owned()],
         nodes: format!("{table}{more}").trim_end().lines().map(str::to_owned).collect(),

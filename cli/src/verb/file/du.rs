@@ -1,19 +1,21 @@
 //! `du`: shows how much space directories use. The cluster has the sums, so the time does not depend on the number of files.
 
+pub mod keepers;
+
 use crate::command::connect::ClusterArgs;
 use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::output::{print, print_lines};
+use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Quota, Usage};
+use dfs_core::wire::metadata::{KeeperNames, Quota, Usage};
 
 /// Number of lines that are printed at a time.
 const PAGE_LINES: usize = 1000;
@@ -22,9 +24,10 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli du                                  the whole cluster
   dfs-cli du projects --depth 1               also each directory in projects
+  dfs-cli du vault --keepers                  also older versions, parts, the trash and uploads
   dfs-cli du home -d 1 --json | jq -s 'max_by(.stored_bytes)'
 
-STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below SIZE for sparse files, and above it after edits in place. A copy counts in full, a hard link once, and deleted files not at all.";
+STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below SIZE for sparse files, and above it after edits in place. A copy counts in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts and held files; --keepers lists them, which takes time if there are many.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -38,6 +41,9 @@ pub struct DuArgs {
     /// Also show the directories down to this many levels below
     #[arg(short, long, alias = "max-depth", value_name = "N", default_value_t = 0)]
     depth: u16,
+    /// Show the bytes of files, older versions, the trash and all other keepers
+    #[arg(long, conflicts_with = "depth")]
+    keepers: bool,
     /// Print JSON (described in docs/JSON.md)
     #[arg(long)]
     json: bool,
@@ -72,6 +78,11 @@ impl DuArgs {
                 for_each(&paths, async |path| {
                     let (selection, tree) = (path.select(client).await?, client.tree());
                     let usage = tree.usage(path.target()).await?.usage;
+                    if self.keepers {
+                        let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
+                        let sums = keepers::sum_up(tree, names, &usage).await?;
+                        return if self.json { print_lines(&sums) } else { print(keepers::table(&sums)) };
+                    }
                     walk(tree, selection.text(), usage, self.depth, &mut lines).await
                 })
                 .await
@@ -108,7 +119,13 @@ impl UsageLines {
             return print_lines(&reports);
         }
         let table = table(&reports);
-        print(if std::mem::replace(&mut self.has_heading, true) { table.without_heading() } else { table })
+        print(if std::mem::replace(&mut self.has_heading, true) { table.without_heading() } else { table })?;
+        for report in reports {
+            if let Some(bytes) = report.kept_bytes.filter(|bytes| *bytes > 0).map(ByteCount) {
+                note(format_args!("{} also has {bytes} in older versions, parts and held files", report.name));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -7,11 +7,12 @@ use crate::command::name_argument::directory_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
-use crate::view::table::count;
+use crate::view::table::{count, counted};
 use clap::Args;
-use dfs_client::{Client, ClientError, FileName};
+use dfs_client::{AppliedReplication, Client, ClientError, FileName, KeptCopies};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::KeeperKind;
 use std::cell::Cell;
 
 /// Number of files between two lines of progress.
@@ -23,7 +24,9 @@ Examples:
   dfs-cli replication photos --copies 4
   dfs-cli replication photos --inherit
 
-For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number, and copies get at least this number. Files that are moved keep theirs.";
+For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number, and copies get at least this number. Files that are moved keep theirs.
+
+Older versions, parts of multipart uploads and the trash follow, also for a single name. A locked version never gets fewer copies; the command then changes all others, and fails.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -63,20 +66,31 @@ impl ReplicationArgs {
                 if let Some(copies) = self.copies.filter(|_| !self.force) {
                     check_zones(client, copies.into()).await?;
                 }
-                let set = client.tree().set_replication(name.clone(), self.copies).await?;
+                let set = match client.tree().set_replication(name.clone(), self.copies).await {
+                    // A key that is deleted can still have older versions.
+                    Err(missing @ ClientError::NotFound { .. }) if !self.new_only => {
+                        let applied = client.tree().apply_replication(name, self.copies, self.copies).await?;
+                        let has_none = applied.changed.is_empty() && applied.unchanged.is_empty();
+                        return if has_none { Err(missing.into()) } else { report(&applied) };
+                    }
+                    set => set?,
+                };
                 let copies = count(set.copies.into(), "copy", "copies");
                 if !set.is_directory {
                     note(format_args!("{name} gets {copies}"));
-                    return Ok(());
+                    if self.new_only {
+                        return Ok(());
+                    }
+                    return report(&client.tree().apply_replication(name, self.copies, Some(set.copies)).await?);
                 }
                 note(format_args!("new files below {name} get {copies}"));
-                if self.new_only { Ok(()) } else { change_files(client, name).await }
+                if self.new_only { Ok(()) } else { change_files(client, name, set.copies).await }
             },
         )
     }
 }
 
-async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failure> {
+async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Result<(), Failure> {
     let files = Cell::new(0_u64);
     let done = || {
         files.set(files.get() + 1);
@@ -84,13 +98,48 @@ async fn change_files(client: &Client, directory: &FileName) -> Result<(), Failu
             note(format_args!("{} files so far", files.get()));
         }
     };
-    let changed = client.tree().inherit_replication(directory, done).await;
-    changed.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
-    note(format_args!(
-        "applied to {}; `dfs-cli status` shows the progress of their copies",
-        count(files.get(), "file", "files")
-    ));
-    Ok(())
+    let applied = client.tree().inherit_replication(directory, copies, done).await;
+    let mut applied =
+        applied.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
+    applied.changed.entry(KeeperKind::File).or_default();
+    report(&applied)
+}
+
+/// Says what has the number of copies now. Fails if something keeps another one that will not go by itself.
+fn report(applied: &AppliedReplication) -> Result<(), Failure> {
+    if !applied.changed.is_empty() {
+        let changed = Vec::from_iter(applied.changed.iter().map(|(kind, number)| counted(*kind, *number))).join(", ");
+        note(format_args!("applied to {changed}; `dfs-cli status` shows the progress of their copies"));
+    }
+    if applied.is_partial {
+        note("not applied to older versions, parts and the trash: the metadata leader runs an earlier release");
+    }
+    let mut failure = None;
+    for (&(kind, reason), &number) in &applied.unchanged {
+        let (why, hint) = match reason {
+            KeptCopies::Locked => {
+                ("a locked version never gets fewer copies", "run this again when the locks have ended")
+            }
+            KeptCopies::LevelTooLow => ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`"),
+            KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
+            KeptCopies::InUse => ("they are in use", "run this again when the uploads have finished"),
+        };
+        let message = format!("not applied to {}: {why}", counted(kind, number));
+        let is_lasting = match kind {
+            KeeperKind::File | KeeperKind::OlderVersion => true,
+            KeeperKind::Part | KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => {
+                false
+            }
+        };
+        if is_lasting && failure.is_none() {
+            failure = Some(Failure::new(Exit::Refused, message).hint(hint));
+        } else if kind == KeeperKind::Upload {
+            note(format_args!("{message}; {hint}"));
+        } else {
+            note(message);
+        }
+    }
+    failure.map_or(Ok(()), Err)
 }
 
 /// Refuses more copies than zones, if the cluster has several zones. The leader refuses more copies than nodes.

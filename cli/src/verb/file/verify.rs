@@ -10,13 +10,14 @@ use crate::command::runtime::run_with_client;
 use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
-use crate::view::table::{Table, count};
+use crate::view::table::{Table, count, counted};
 use clap::Args;
 use dfs_client::report::VerifyReport;
 use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verification, VerificationReport};
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
+use dfs_core::wire::metadata::{KeeperNames, ListEntry};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,7 @@ Examples:
   dfs-cli verify photos
   dfs-cli verify --all --json | jq '.affected_files[].name'
 
-Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. Ctrl-C ends the command with the results so far. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
+A directory is checked with its older versions, parts, trash, held files and open uploads; a file with its older versions. Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. Ctrl-C ends the command with the results so far. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
 
 /// Maximum number of files in the printed table. The JSON output lists more.
 const FILES_SHOWN_MAX: usize = 20;
@@ -61,7 +62,7 @@ struct Target {
     /// Verify all files whose names begin with this text
     #[arg(short, long, value_parser = name_prefix())]
     prefix: Option<NameBytes>,
-    /// Verify all files
+    /// Verify everything that the cluster keeps
     #[arg(long)]
     all: bool,
 }
@@ -74,7 +75,7 @@ impl VerifyArgs {
             async |_, client| self.verify(client, &results).await,
         );
         let report = results.report();
-        let has_results = report != VerificationReport::default();
+        let has_results = report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
         if let Some(prefix) = self.target.prefix.filter(|_| outcome.is_ok() && !has_results) {
             return Err(Failure::new(Exit::NotFound, format_args!("no file name begins with {prefix:?}")));
         }
@@ -91,7 +92,11 @@ impl VerifyArgs {
 
     async fn verify(&self, client: &Client, results: &Verification) -> Result<(), Failure> {
         let selection = match &self.target {
-            Target { path: Some(path), .. } => path.select(client).await?,
+            Target { path: Some(path), .. } => match path.select(client).await {
+                // A key that is deleted can still have older versions.
+                Err(missing) if missing.exit == Exit::NotFound => kept_at(client, path).await?.ok_or(missing)?,
+                selection => selection?,
+            },
             Target { name: Some(name), .. } => Selection::File(name.clone()),
             Target { prefix, .. } => Selection::Prefix(prefix.clone().unwrap_or_default()),
         };
@@ -101,9 +106,10 @@ impl VerifyArgs {
         let progress = ProgressDisplay::new("verifying", shown, self.quiet || self.json);
         let mut work = pin!(async {
             let Selection::File(name) = &selection else { return client.verify_all(prefix, results).await };
-            let file = client.tree().stat(name.clone()).await?;
-            progress.started(Some(file.size));
-            client.verify(&file, results).await
+            if let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? {
+                progress.started(Some(file.size));
+            }
+            client.verify_name(name, results).await
         });
         let mut total = pin!(tree_size(client, prefix));
         let (mut is_counting, mut shown) = (!selection.is_file(), 0);
@@ -128,13 +134,27 @@ impl VerifyArgs {
     }
 }
 
+/// Returns the file or directory that `path` names, if it has only keepers other than files.
+pub async fn kept_at(client: &Client, path: &RemotePath) -> Result<Option<Selection>, Failure> {
+    for selection in path.selections() {
+        let names = KeeperNames { prefix: selection.text(), is_whole: selection.is_file() };
+        if client.tree().keepers(names).next().await?.is_some() {
+            return Ok(Some(selection));
+        }
+    }
+    Ok(None)
+}
+
 /// Fails if not all copies are intact.
 fn verdict(report: &VerificationReport) -> Result<(), Failure> {
     let CopyCounts { damaged, missing, unchecked, .. } = report.copies();
     let (bad, lost) = (damaged + missing, report.lost_chunks);
     if lost > 0 {
-        let message = format!("{} no intact copy", count(lost, "chunk has", "chunks have"));
-        let hint = "start storage nodes that had copies, or upload the affected files again";
+        let first = report.affected.iter().find(|file| file.problems.lost_chunks > 0);
+        let first = first.map(|file| format!(", first in {}", label(file))).unwrap_or_default();
+        let message = format!("{} no intact copy{first}", count(lost, "chunk has", "chunks have"));
+        let hint =
+            "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
         return Err(Failure::new(Exit::Integrity, message).hint(hint));
     }
     if bad > 0 {
@@ -147,6 +167,10 @@ fn verdict(report: &VerificationReport) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes"));
     }
     Ok(())
+}
+
+fn label(file: &AffectedFile) -> String {
+    format!("{}{}", file.name, file.role.suffix())
 }
 
 fn report_text(report: &VerificationReport, took: Duration) -> String {
@@ -163,8 +187,8 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
     }
     if !affected.is_empty() {
         let mut table = Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
-        for AffectedFile { name, problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
-            table.row([name, &problems.damaged, &problems.missing, &problems.unchecked, &problems.lost_chunks]);
+        for file @ AffectedFile { problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
+            table.row([&label(file), &problems.damaged, &problems.missing, &problems.unchecked, &problems.lost_chunks]);
         }
         text += &table.to_string();
         let more = affected_files.saturating_sub(FILES_SHOWN_MAX as u64);
@@ -173,7 +197,18 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
     }
     let copies = count(report.copies().checked(), "copy", "copies");
     text += &format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
-    text += &format!("in {} ({}) in {}\n", count(*files, "file", "files"), ByteCount(*bytes), span(took));
+    let others = report.others.iter().map(|(kind, number)| format!(", {}", counted(*kind, *number)));
+    let keepers = count(*files, "file", "files") + &others.collect::<String>();
+    text += &format!("in {keepers} ({}) in {}\n", ByteCount(*bytes), span(took));
+    if report.is_partial {
+        text += "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
+    }
+    if report.denied > 0 {
+        text += &format!("skipped {} that you may not read\n", count(report.denied, "file", "files"));
+    }
+    if report.given_up_chunks > 0 {
+        text += &format!("{} given up\n", count(report.given_up_chunks, "lost chunk is", "lost chunks are"));
+    }
     if report.copies_to_make > 0 {
         let copies = count(report.copies_to_make, "copy is", "copies are");
         text += &format!("{copies} still to be made: see `dfs-cli status`\n");
@@ -190,6 +225,7 @@ mod tests {
     use crate::view::json::tests::value;
     use dfs_client::CopyProblems;
     use dfs_core::id::NodeId;
+    use dfs_core::wire::metadata::KeeperRole;
 
     fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
         VerificationReport { nodes: [(NodeId(1), copies)].into(), lost_chunks, ..VerificationReport::default() }
@@ -211,7 +247,7 @@ mod tests {
     fn a_report_names_nodes_and_files() {
         let copies = CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
         let problems = CopyProblems { damaged: 1, ..CopyProblems::default() };
-        let file = AffectedFile { name: FileName::new("a/b").unwrap(), revision: "7@230".parse().unwrap(), problems };
+        let file = AffectedFile { name: FileName::new("a/b").unwrap(), role: KeeperRole::File, inode: None, problems };
         let affected = vec![file; FILES_SHOWN_MAX + 1];
         let report = VerificationReport {
             files: 30,

@@ -317,6 +317,15 @@ pub enum EventDetails {
         /// The number of buckets.
         buckets: u32,
     },
+    /// An administrator gave up a file, version or other keeper whose bytes are lost. The kind is `redundancy`.
+    KeeperGivenUp {
+        /// The name of the administrator.
+        by: String,
+        /// Its name, with its version or part; absent if you may not list it.
+        name: Option<String>,
+        /// Number of further keepers that were given up right after it.
+        others: u64,
+    },
     /// Deleted files were purged. The kind is `purge`.
     Purged {
         /// The name of the user who has purged them.
@@ -435,6 +444,11 @@ impl From<&Decision> for EventDetails {
                 prefix: is_prefix,
                 files,
                 bytes,
+            },
+            Decision::KeeperGivenUp { by, place, role, others } => EventDetails::KeeperGivenUp {
+                by,
+                name: place.name.map(|name| format!("{name}{}", role.suffix())),
+                others,
             },
             Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
             Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },

@@ -97,7 +97,7 @@ impl Access<'_> {
     }
 
     /// Returns the parts of a prefix that the caller may list, in order and without overlaps.
-    fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
+    pub(super) fn listable(&self, prefix: &NameBytes) -> Result<Vec<NameBytes>, MetadataError> {
         let path = directory_of(prefix);
         if self.rights_at(InodeId::ROOT, path)?.has(Right::List) {
             return Ok(vec![prefix.clone()]);

@@ -7,7 +7,7 @@ use crate::limit::CHUNKS_PER_GROUP;
 use crate::location::Domains;
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::event;
-use crate::meta::inode::need::BlobUser;
+use crate::meta::inode::keeper::KeeperRecord;
 use crate::meta::inode::{content, inodes};
 use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
@@ -118,7 +118,7 @@ impl Access<'_> {
         if inodes::get(self.view, inode)?.is_none()
             && let Some(record) = BLOBS.get(self.view, blob)?
             && let Some(user) = BlobUsers::among(blob, &record, inode..=inode).next(self.view)?
-            && let BlobUser::Old(_, old) = BlobUser::read(self.view, user)?
+            && let KeeperRecord::Old(_, old) = KeeperRecord::of_user(self.view, user)?
         {
             return Ok(FileTarget::Revision(Revision { inode, commit: old.version.commit }));
         }

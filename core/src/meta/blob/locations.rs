@@ -2,11 +2,11 @@
 
 use super::generation::StoreGenerations;
 use crate::id::{BlobId, GroupIndex};
-use crate::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};
-use crate::meta::record::BlobRecord;
+use crate::limit::LOCATE_PAGE_MAX;
+use crate::meta::record::{BlobRecord, BlobState};
 use crate::meta::state::GROUPS;
 use crate::meta::table::{StateError, StateReader};
-use crate::wire::metadata::{ChunkLocation, GroupHolder, GroupLocations, LocateGroups};
+use crate::wire::metadata::{ChunkLocation, GroupHolder, GroupLocations, LocateGroups, LocateOpenBlob};
 
 /// Returns the storage nodes that hold consecutive groups of a stored blob. Copies are left out if their node now has another
 /// data directory.
@@ -20,6 +20,19 @@ pub fn of_groups(
     groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
 }
 
+/// Like [`of_groups`] for the groups of an open upload that have storage nodes.
+pub fn of_open(
+    view: &dyn StateReader,
+    request: &LocateOpenBlob,
+    record: &BlobRecord,
+) -> Result<Vec<GroupLocations>, StateError> {
+    let mut generations = StoreGenerations::default();
+    let placed = if let BlobState::Open(open) = &record.state { open.groups } else { 0 };
+    let groups = (request.first.0..placed).take(LOCATE_PAGE_MAX);
+    groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
+}
+
+/// Returns the chunks of a group up to the first one that is not reported, and their copies.
 fn of_group(
     view: &dyn StateReader,
     blob: BlobId,
@@ -28,7 +41,7 @@ fn of_group(
 ) -> Result<GroupLocations, StateError> {
     let group = GROUPS.get(view, (blob.number, index))?.ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
     let mut chunks = Vec::new();
-    for slot in 0..CHUNKS_PER_GROUP.min(group.known().count()) {
+    for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, place)| slot == place) {
         let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         chunks.push(ChunkLocation { epoch: placement.epoch, checksum });

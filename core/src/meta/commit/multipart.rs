@@ -6,8 +6,8 @@ use super::new_file::{self, NewFile, NewPlace};
 use crate::id::InodeId;
 use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX};
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{bucket, extent, extent_removal, inodes, mark, retention, usage};
-use crate::meta::record::{ExtentRecord, InodeBody, MultipartRecord, ObjectRecord};
+use crate::meta::inode::{bucket, extent, extent_removal, inodes, kept_index, mark, retention, usage};
+use crate::meta::record::{ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
 use crate::meta::state::{ENDED_MULTIPARTS, INODES, MULTIPARTS, PARTS, QuotaAllowance, Transaction, VERSION_PARTS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{object, path, versioning};
@@ -66,6 +66,7 @@ pub fn store_part(
     let created =
         NewFile { digests: part.digests.as_ref(), properties: Some(&properties), ..file }.create(tx, content)?;
     tx.put(PARTS, row, &created.id);
+    kept_index::add(tx, created.id, &KeptAs::part(part.upload.key.bucket, part.upload.key.text(), row));
     let PartInfo { digests, modified, .. } = read_part(&tx.state, part.number, created.id)?.0;
     Ok(Committed { object: Some(StoredObject { version: None, digests, modified }), ..created.committed(None)? })
 }

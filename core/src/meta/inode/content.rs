@@ -1,13 +1,16 @@
 //! Tells readers which blobs have the bytes of a revision, and where their chunks are.
 
-use super::need::BlobUser;
-use super::{extent, hold, trash, version};
+use super::keeper::FoundKeeper;
+use super::trash::RemovalGrace;
+use super::{extent, version};
 use crate::limit::EXTENTS_PAGE_MAX;
 use crate::meta::blob::locations;
 use crate::meta::blob::uses::BlobUsers;
-use crate::meta::record::ExtentRecord;
+use crate::meta::cluster::query;
+use crate::meta::record::{ExtentRecord, VersionId};
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateReader};
+use crate::model::KeeperId;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{Extent, ExtentList, GroupLocations, ListExtents, LocateGroups};
 
@@ -41,12 +44,9 @@ pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<Ext
 pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
     let record = BLOBS.get(view, request.blob)?.ok_or(Refusal::NotFound)?;
     let mut users = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
-    while let Some(user) = users.next(view)? {
-        let is_gone = match BlobUser::read(view, user)? {
-            BlobUser::Old(_, old) => trash::has_expired(view, None, old.trash)?,
-            current => current.trash().map_or(Ok(false), |key| hold::is_gone(view, None, request.inode, key))?,
-        };
-        if !is_gone {
+    let grace = RemovalGrace::read(view, query::time(view)?)?;
+    while let Some(VersionId { inode, created }) = users.next(view)? {
+        if FoundKeeper::read(view, &grace, KeeperId::Version(inode, created))?.is_some() {
             return Ok(locations::of_groups(view, request, &record)?);
         }
     }

@@ -3,11 +3,14 @@
 //! A file can have any number of extents. So each function removes at most `room` rows, reduces `room` by their number, and returns
 //! false if a later log entry has to call it again.
 
+use super::need;
+use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
+use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
-use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, RANGES, SHARES, Transaction, VERSION_PARTS};
+use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, GIVEN_UP, RANGES, SHARES, Transaction, VERSION_PARTS};
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use std::ops::RangeInclusive;
 
@@ -18,6 +21,9 @@ pub fn remove_version(
     version: &VersionRecord,
     room: &mut usize,
 ) -> Result<bool, MetadataError> {
+    if tx.has(Behaviour::FollowsKeepers) && GIVEN_UP.contains(&tx.state, id.created)? {
+        tx.delete(GIVEN_UP, id.created);
+    }
     // An edit clears the object's record, and leaves the rows of its parts.
     if version.commit != version.created || version.object.as_ref().is_some_and(|object| object.upload.is_some()) {
         take(tx, VERSION_PARTS, (id.created, 0)..=(id.created, u32::MAX), room)?;
@@ -26,7 +32,7 @@ pub fn remove_version(
         }
     }
     match version.layout {
-        VersionLayout::Whole(blob) => return uses::remove(tx, blob, id).map(|()| true),
+        VersionLayout::Whole(blob) => return release(tx, vec![blob], id, room).map(|()| true),
         VersionLayout::Extents(totals) if totals.count == 0 && version.commit == version.created => return Ok(true),
         VersionLayout::Extents(_) => {}
     }
@@ -34,9 +40,8 @@ pub fn remove_version(
     take(tx, DISPLACED, (created, 0, CommitNumber(0), 0)..=(created, last, CommitNumber(last), last), room)?;
     take(tx, EXTENTS, (created, 0)..=(created, last), room)?;
     take(tx, RANGES, (created, 0)..=(created, last), room)?;
-    for ((_, blob), _) in take(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), room)? {
-        uses::remove(tx, blob, id)?;
-    }
+    let shares = take(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), room)?;
+    release(tx, shares.into_iter().map(|((_, blob), _)| blob).collect(), id, room)?;
     Ok(*room > 0)
 }
 
@@ -45,6 +50,7 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, room: &mut usize) -
     let mut change = CHANGES.referred(&tx.state, id)?;
     let (created, commit) = (change.version, id.commit.0);
     while let Some(&range) = change.ranges.last() {
+        let mut unused = Vec::new();
         for (_, extent) in take(tx, DISPLACED, (created, range, commit, 0)..=(created, range, commit, u64::MAX), room)?
         {
             let key = (created, extent.blob);
@@ -52,11 +58,12 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, room: &mut usize) -
             share.displaced = share.displaced.checked_sub(extent.span.length).ok_or_else(|| SHARES.damaged(key))?;
             if share == BlobShare::default() {
                 tx.delete(SHARES, key);
-                uses::remove(tx, extent.blob, VersionId { inode: id.inode, created })?;
+                unused.push(extent.blob);
             } else {
                 tx.put(SHARES, key, &share);
             }
         }
+        release(tx, unused, VersionId { inode: id.inode, created }, room)?;
         if *room == 0 {
             tx.put(CHANGES, id, &change);
             return Ok(false);
@@ -66,6 +73,25 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, room: &mut usize) -
     allotment::add(tx, &change.user, Resource::DisplacedBytes, -change.unused_bytes.cast_signed())?;
     tx.delete(CHANGES, id);
     Ok(true)
+}
+
+/// Records that a version no longer uses these blobs. Each is freed, or gets the copies that its other users ask for. `room` is
+/// reduced by the number of groups whose copies fall.
+fn release(
+    tx: &mut Transaction<'_>,
+    blobs: Vec<BlobNumber>,
+    user: VersionId,
+    room: &mut usize,
+) -> Result<(), MetadataError> {
+    let mut groups = REPLICATED_GROUPS_MAX;
+    for blob in blobs {
+        uses::remove(tx, blob, user)?;
+        if tx.has(Behaviour::FollowsKeepers) {
+            need::lower(tx, blob, &mut groups)?;
+        }
+    }
+    *room = room.saturating_sub((REPLICATED_GROUPS_MAX - groups) as usize);
+    Ok(())
 }
 
 /// Deletes the first rows with these keys, and returns them. None are left unless `room` is zero afterwards.

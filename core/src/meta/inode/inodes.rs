@@ -1,6 +1,6 @@
 //! Reads and writes inodes, and keeps the totals of the cluster and the sums of usage up to date.
 
-use super::{grants, hold, usage};
+use super::{grants, hold, kept_index, usage};
 use crate::id::InodeId;
 use crate::meta::record::{Counters, DirectoryState, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::{INODES, Transaction};
@@ -79,6 +79,10 @@ fn recount(tx: &mut Transaction<'_>, id: InodeId, new: Option<&InodeRecord>) -> 
     let old = INODES.get(&tx.state, id)?;
     old.iter().for_each(|old| count(&mut tx.counters, old, u64::wrapping_sub));
     new.into_iter().for_each(|new| count(&mut tx.counters, new, u64::wrapping_add));
+    let is_kept = |record: &InodeRecord| matches!(record.place, InodePlace::Kept(_));
+    if old.as_ref().is_some_and(is_kept) && !new.is_some_and(is_kept) {
+        kept_index::remove(tx, id);
+    }
     usage::handle_inode(tx, id, old.as_ref(), new)
 }
 

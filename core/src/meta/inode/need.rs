@@ -1,85 +1,66 @@
-//! Decides whether a blob is needed, and with how many copies. Repair, drains, `verify` and readers all ask here.
+//! Decides whether a blob is needed, and with how many copies. Repair, drains, `fsck`, `replication` and freeing all ask here.
 //!
-//! An operator can lower the copies of a file that has a name, but not those of what is in the trash or of an open upload. These
-//! need only one copy on each node that stays in the cluster, so that they never hold up a drain. An upload still needs the
-//! write quorum for its commit.
+//! A blob has the copies of the most demanding version that uses it ([`asked_copies`]), and its record has this number. Some
+//! keepers go by themselves, and are content with one copy on each node that stays in the cluster. So they never hold up a
+//! drain. An upload still needs the write quorum for its commit.
 
-use super::requester::Requester;
+use super::keeper::{BlobKeepers, FoundKeeper, KeeperRecord};
 use super::trash::RemovalGrace;
-use super::{description, inodes};
-use crate::id::{BlobNumber, InodeId};
-use crate::meta::blob::uses::BlobUsers;
+use crate::id::BlobNumber;
+use crate::meta::blob::uses::{self, BlobUsers};
 use crate::meta::cluster::query;
-use crate::meta::record::{BlobRecord, BlobState, InodeBody, InodePlace, InodeRecord, OldVersion, TrashKey, VersionId};
-use crate::meta::state::{INODES, OLD_VERSIONS};
-use crate::meta::table::{StateError, StateReader};
-use crate::model::{Right, Rights};
-use crate::name::FileName;
+use crate::meta::record::{BlobRecord, BlobState, VersionId};
+use crate::meta::state::{BLOBS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::KeeperKind;
+use crate::quorum::Redundancy;
 use crate::repair::FileStatus;
 use crate::settings::write_quorum;
+
+/// Blobs that this many versions use never get fewer copies, because these versions are not all read.
+const USERS_MAX: usize = 64;
 
 /// What a blob is needed for.
 #[derive(Clone, Copy, Debug)]
 pub struct BlobNeed {
-    /// The most important of its users.
+    /// The most important of its keepers.
     pub status: FileStatus,
     /// The number of copies that each chunk needs.
     pub copies: u8,
+    /// True if it has keepers, and all of them are given up. Nothing waits for its lost chunks.
+    pub is_given_up: bool,
 }
 
-/// A version that uses a blob.
-pub enum BlobUser {
-    /// It is the current version of this file.
-    Current(InodeId, InodeRecord),
-    /// This file had it before.
-    Old(InodeId, OldVersion),
+/// What one keeper demands, the least first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Demand {
+    /// Its chunks are repaired while they have a copy. No drain waits for the others.
+    GivenUp,
+    /// Its chunks are repaired, but `fsck` does not fail for their loss.
+    Quiet,
+    /// The loss of a chunk raises the alarm.
+    Alarm,
+    /// The same, and it needs all its copies even if fewer nodes would stay after a drain.
+    AllCopies,
 }
 
-impl BlobUser {
-    pub fn read(view: &dyn StateReader, VersionId { inode, created }: VersionId) -> Result<BlobUser, StateError> {
-        match INODES.get(view, inode)?.filter(|file| file.version().is_some_and(|version| version.created == created)) {
-            Some(file) => Ok(BlobUser::Current(inode, file)),
-            None => Ok(BlobUser::Old(inode, OLD_VERSIONS.referred(view, (inode, created))?)),
+impl FoundKeeper {
+    /// Returns what the keeper demands for its blobs.
+    pub fn demand(&self, view: &dyn StateReader) -> Result<Demand, StateError> {
+        if self.is_given_up(view)? {
+            return Ok(Demand::GivenUp);
         }
-    }
-
-    /// Returns the item of the trash with which the version is removed, unless it is that of a file with a name.
-    pub fn trash(&self) -> Option<TrashKey> {
-        match self {
-            BlobUser::Current(_, InodeRecord { place: InodePlace::Trash(key), .. })
-            | BlobUser::Old(_, OldVersion { trash: key, .. }) => Some(*key),
-            BlobUser::Current(..) => None,
-        }
-    }
-
-    /// Returns the number of copies that the version asks for.
-    pub fn copies(&self) -> u8 {
-        match self {
-            BlobUser::Current(_, InodeRecord { body: InodeBody::File(_, redundancy), .. })
-            | BlobUser::Old(_, OldVersion { redundancy, .. }) => redundancy.copies(),
-            BlobUser::Current(..) => 0,
-        }
-    }
-
-    /// Returns a whole name that the version has or had, or its number if `requester` may not list it there.
-    pub fn name(&self, view: &dyn StateReader, requester: &Requester) -> Result<FileName, StateError> {
-        let (BlobUser::Current(inode, _) | BlobUser::Old(inode, _)) = self;
-        let file = inodes::get(view, *inode)?.map(|record| requester.at_first_name(view, *inode, &record));
-        let mut rights = file.unwrap_or(Ok(Rights::ALL))?;
-        if let BlobUser::Old(_, old) = self {
-            rights = rights & requester.on_old_version(view, old)?;
-        }
-        match self {
-            _ if !rights.has(Right::List) => Ok(FileName::of_nameless(*inode)),
-            BlobUser::Current(inode, record) => description::name_of(view, *inode, record),
-            BlobUser::Old(inode, old) => description::name_of_old(view, *inode, old),
-        }
+        Ok(match self.role.kind() {
+            KeeperKind::File | KeeperKind::OlderVersion => Demand::AllCopies,
+            KeeperKind::Part | KeeperKind::Held => Demand::Alarm,
+            KeeperKind::Trash | KeeperKind::Displaced | KeeperKind::Upload => Demand::Quiet,
+        })
     }
 }
 
 /// Judges blobs during one query.
 pub struct BlobNeeds {
-    grace: RemovalGrace,
+    pub grace: RemovalGrace,
     /// The default number of copies. Drains and removals leave at least as many nodes.
     default: u8,
     /// Number of storage nodes that are neither draining nor removed. It is counted when it is first needed.
@@ -101,26 +82,39 @@ impl BlobNeeds {
         record: &BlobRecord,
     ) -> Result<BlobNeed, StateError> {
         let asked = record.copies();
-        let possible = if asked <= self.default { asked } else { asked.min(self.staying(view)?.max(self.default)) };
+        let possible = self.possible(view, asked)?;
         if let BlobState::Open(open) = &record.state {
-            return Ok(BlobNeed {
-                status: FileStatus::Upload { progress: open.progress },
-                copies: possible.max(write_quorum(asked)),
-            });
+            let status = FileStatus::Upload { progress: open.progress };
+            return Ok(BlobNeed { status, copies: possible.max(write_quorum(asked)), is_given_up: false });
         }
-        let (mut status, mut users) = (FileStatus::Gone, BlobUsers::of(number, record));
-        while let Some(user) = users.next(view)? {
-            let user = BlobUser::read(view, user)?;
-            match user.trash() {
-                None if asked == possible || user.copies() > possible => {
-                    return Ok(BlobNeed { status: FileStatus::Visible, copies: asked });
-                }
-                None => status = FileStatus::Visible,
-                Some(key) if status == FileStatus::Gone && !self.grace.is_over(key) => status = FileStatus::Removed,
-                Some(_) => {}
+        let (mut keepers, mut most, mut copies) = (BlobKeepers::of(number, record), None, possible);
+        while let Some(keeper) = keepers.next(view, &self.grace)? {
+            let demand = keeper.demand(view)?;
+            most = most.max(Some(demand));
+            if demand == Demand::AllCopies && keeper.record.copies() > possible {
+                copies = asked;
+            }
+            if demand >= Demand::Alarm && copies == asked {
+                break;
             }
         }
-        Ok(BlobNeed { status, copies: possible })
+        let status = match most {
+            None => FileStatus::Gone,
+            Some(Demand::GivenUp | Demand::Quiet) => FileStatus::Removed,
+            Some(Demand::Alarm | Demand::AllCopies) => FileStatus::Visible,
+        };
+        Ok(BlobNeed { status, copies, is_given_up: most == Some(Demand::GivenUp) })
+    }
+
+    /// Returns the number of copies that one keeper needs.
+    pub fn copies_of(&mut self, view: &dyn StateReader, keeper: &FoundKeeper) -> Result<u8, StateError> {
+        let asked = keeper.record.copies();
+        if keeper.demand(view)? == Demand::AllCopies { Ok(asked) } else { self.possible(view, asked) }
+    }
+
+    /// Returns how many of these copies the nodes can have that stay.
+    fn possible(&mut self, view: &dyn StateReader, asked: u8) -> Result<u8, StateError> {
+        Ok(if asked <= self.default { asked } else { asked.min(self.staying(view)?.max(self.default)) })
     }
 
     fn staying(&mut self, view: &dyn StateReader) -> Result<u8, StateError> {
@@ -130,4 +124,38 @@ impl BlobNeeds {
         let staying = query::all_nodes(view)?.iter().filter(|node| node.mode.stays()).count();
         Ok(*self.staying.insert(u8::try_from(staying).unwrap_or(u8::MAX)))
     }
+}
+
+/// Returns the most copies that a version asks for that uses a blob, or zero without any. Leaves out the versions for which
+/// `counts` is false, and stops at `enough`.
+pub fn asked_copies(
+    view: &dyn StateReader,
+    (number, record): (BlobNumber, &BlobRecord),
+    enough: u8,
+    counts: impl Fn(VersionId) -> bool,
+) -> Result<u8, StateError> {
+    let (mut copies, mut users, mut count) = (0, BlobUsers::of(number, record), 0);
+    while copies < enough
+        && let Some(user) = users.next(view)?
+    {
+        count += 1;
+        if count == USERS_MAX {
+            return Ok(copies.max(record.copies()));
+        }
+        if counts(user) {
+            copies = copies.max(KeeperRecord::of_user(view, user)?.copies());
+        }
+    }
+    Ok(copies)
+}
+
+/// Lowers the copies of a blob to what its users ask for now. `room` is the number of groups that may still be changed. A blob
+/// with more groups keeps its copies.
+pub fn lower(tx: &mut Transaction<'_>, number: BlobNumber, room: &mut u64) -> Result<(), MetadataError> {
+    let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else { return Ok(()) };
+    let asked = asked_copies(&tx.state, (number, &record), record.copies(), |_| true)?;
+    if (1..record.copies()).contains(&asked) && u64::from(record.groups()) <= *room {
+        uses::set_redundancy(tx, (number, record), Redundancy::Copies(asked), room)?;
+    }
+    Ok(())
 }

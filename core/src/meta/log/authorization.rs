@@ -22,6 +22,7 @@ impl Command {
             | Command::SetNodeMode(_)
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
+            | Command::GiveUpKeeper(_)
             | Command::RecordRequest(_)
             | Command::RecordEvents(_)
             | Command::CheckedRevokeKey(_)
@@ -60,6 +61,7 @@ impl Command {
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
             Command::SetReplication(request) => access.may_set_replication(request),
+            Command::SetKeeperCopies(request) => access.may_set_keeper_copies(request),
             Command::Purge(request) => access.may_purge(request),
             Command::SetClaim(request) => access.may_claim(request),
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),

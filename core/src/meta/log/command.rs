@@ -8,7 +8,7 @@
 //! follow under the mark of a new [`FormatLevel`], before that of the trial level.
 //! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
-use crate::format::FormatLevel;
+use crate::format::{Behaviour, FormatLevel};
 use crate::id::{Incarnation, InodeId, KeyId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
@@ -31,7 +31,9 @@ use crate::meta::commit::resume::TakeOverUpload;
 use crate::meta::commit::small_file::ReserveIds;
 use crate::meta::commit::upload::{CreateUpload, CreatedUpload};
 use crate::meta::commit::{admission, change, multipart, resume, small_file, upload};
-use crate::meta::inode::reservation;
+use crate::meta::inode::{kept_index, reservation};
+use crate::meta::keeper::give_up::GiveUpKeeper;
+use crate::meta::keeper::{copies, give_up};
 use crate::meta::object;
 use crate::meta::record::ReservedIds;
 use crate::meta::replica::receipt::RecordReceipts;
@@ -49,11 +51,11 @@ use crate::model::{
     AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
     ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed,
     CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
-    DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, Home, ImportKeySecret, KeySecret, ListEntry,
-    MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged,
-    PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
-    RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit, SetClaim, SetIssuer,
-    SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
+    DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, GivenUp, Home, ImportKeySecret, KeySecret,
+    ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey,
+    Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey,
+    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit, SetClaim,
+    SetIssuer, SetKeeperCopies, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -193,7 +195,7 @@ commands! {
     once       CompleteMultipart => StoredObject,  multipart::complete;
     once       AbortMultipart  => (),              multipart::abort;
     repeatable ExpireObjects   => (),              lifecycle::expire;
-    once       RaiseLevel      => bool,            upgrade::raise;
+    once       RaiseLevel      => bool,            raise_level;
     once       SetIssuer       => (),              issuer::set;
     repeatable RecordHolder    => (),              host::record_holder;
     repeatable AddInvitation   => bool,            invitation::add;
@@ -202,6 +204,8 @@ commands! {
     once       RemoveHost      => (),              host::remove;
     repeatable RevokeIssuers   => Vec<KeyId>,      issuer::revoke_earlier;
     [SECOND]
+    once       SetKeeperCopies => ChangedReplication, copies::set;
+    once       GiveUpKeeper    => GivenUp,         give_up::give_up;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -259,6 +263,16 @@ impl Command {
         };
         changes.max(1)
     }
+}
+
+/// Raises the level, and starts the work that the new level needs on the existing rows.
+fn raise_level(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
+    let had_index = tx.has(Behaviour::IndexesKeepers);
+    let is_raised = upgrade::raise(tx, command)?;
+    if !had_index && tx.has(Behaviour::IndexesKeepers) {
+        kept_index::begin(tx)?;
+    }
+    Ok(is_raised)
 }
 
 fn tick(_: &mut Transaction<'_>, _: &Tick) -> Result<(), MetadataError> {
@@ -365,6 +379,10 @@ impl fmt::Display for Command {
             Command::SetReplication(SetReplication { target, copies }) => {
                 write!(f, "set the copies of {target} to {copies:?}")
             }
+            Command::SetKeeperCopies(SetKeeperCopies { keeper, copies }) => {
+                write!(f, "set the copies of {keeper:?} to {copies:?}")
+            }
+            Command::GiveUpKeeper(GiveUpKeeper { request, .. }) => write!(f, "give up {:?}", request.keeper),
             Command::SetAttributes(request) => {
                 write!(f, "set attributes of {}", request.target)
             }

@@ -10,7 +10,9 @@ use crate::meta::cluster::host::Enrolment;
 use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{AccessKeyInfo, BucketInfo, ChangedReplication, Decision, EventPlace, Purged, Signer};
+use crate::model::{
+    AccessKeyInfo, BucketInfo, ChangedReplication, Decision, EventPlace, GivenUp, KeeperFate, Purged, Signer,
+};
 use crate::settings::CLUSTER_SETTINGS;
 
 /// A command that may cause events, with what they need from the state before it.
@@ -66,6 +68,8 @@ impl Command {
             | Command::ChangeGrant(_)
             | Command::SetQuota(_)
             | Command::SetReplication(_)
+            | Command::SetKeeperCopies(_)
+            | Command::GiveUpKeeper(_)
             | Command::Purge(_)
             | Command::AddAccessKey(_)
             | Command::RevokeAccessKey(_)
@@ -154,7 +158,11 @@ impl PendingEvents {
             (_, Outcome::SetQuota(change)) => {
                 only_if(change.before != change.after, Decision::QuotaChanged { by, change })
             }
-            (_, Outcome::SetReplication(ChangedReplication { place, before, after })) => {
+            (_, Outcome::GiveUpKeeper(GivenUp { place, role, fate })) => {
+                only_if(fate != KeeperFate::NotLost, Decision::KeeperGivenUp { by, place, role, others: 0 })
+            }
+            (_, Outcome::SetReplication(changed) | Outcome::SetKeeperCopies(changed)) => {
+                let ChangedReplication { place, before, after } = changed;
                 only_if(before != after.copies, Decision::RedundancySet { by, place, copies: after.copies, others: 0 })
             }
             (Command::Purge(purge), Outcome::Purge(Purged { files, bytes, .. })) => {

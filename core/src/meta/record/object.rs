@@ -3,9 +3,10 @@
 use super::MarkedDirectories;
 use crate::id::InodeId;
 use crate::model::{
-    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock, ObjectProperties,
-    Principal, PrivateKey, Rights,
+    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeeperRole, KeySecret, MultipartId, ObjectLock,
+    ObjectProperties, Principal, PrivateKey, Rights,
 };
+use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime};
 use crate::token::TokenSecret;
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,26 @@ pub enum KeptItem {
         /// The directories to which it is charged, as one held file.
         marked: MarkedDirectories,
     },
+}
+
+/// The object that an older version or a part belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptAs {
+    /// The directory of the bucket.
+    pub bucket: InodeId,
+    /// The key in it.
+    pub key: NameBytes,
+    /// Which version or part the file is.
+    pub role: KeeperRole,
+}
+
+/// How far the older versions and parts from level 1 are indexed. Each field is the key of the last row that is done.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexProgress {
+    /// In the table of versions.
+    pub version: Vec<u8>,
+    /// In the table of multipart uploads.
+    pub multipart: Vec<u8>,
 }
 
 /// An open multipart upload.

@@ -1,30 +1,28 @@
-//! Counts the live copies of chunks, and finds the names of the files that lack some.
+//! Counts the live copies of chunks, and names the keepers that lack some.
 
 use super::group_facts;
 use crate::id::NodeId;
 use crate::limit::{COUNTED_GROUPS_MAX, NAMES_PER_CONTENT_MAX};
 use crate::location::{Domains, can_improve};
 use crate::meta::blob::group_index;
-use crate::meta::blob::uses::BlobUsers;
-use crate::meta::inode::need::BlobUser;
+use crate::meta::inode::keeper::BlobKeepers;
+use crate::meta::inode::need::{BlobNeeds, Demand};
 use crate::meta::inode::requester::Requester;
-use crate::meta::record::{BlobState, UploadRecord};
-use crate::meta::state::{BLOBS, UPLOADS};
+use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
-use crate::model::{NodeMode, Right};
-use crate::name::FileName;
+use crate::model::{KeeperRole, NodeMode};
 use crate::refusal::Refusal;
-use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupScan, ScanRange};
+use crate::repair::{ChunkFacts, DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
 use crate::wire::metadata::{
-    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind,
+    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind, KeeperAtRisk,
 };
 use std::collections::BTreeMap;
 
 /// No key of a group or of its index entries is longer.
 const CURSOR_BYTES_MAX: usize = 64;
 
-/// Counts the copies of the next chunks on the storage nodes `live`. Checks the chunks of files with a name. With
-/// [`CountCopies::without`], it also checks those of open uploads and of files that can be restored.
+/// Counts the copies of the next chunks on the storage nodes `live`. The totals have the chunks whose loss raises the alarm.
+/// With [`CountCopies::without`], they have all that a drain waits for. [`CountedCopies::others`] has the remaining keepers.
 ///
 /// # Errors
 /// [`Refusal::Malformed`] for an impossible cursor. Also fails if the state cannot be read.
@@ -41,26 +39,60 @@ pub fn count_copies(
     let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
     let (places, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
     let mut groups = group_facts::group_facts(view, &places)?;
-    groups
-        .retain(|group| group.purpose == FileStatus::Visible || without.is_some() && group.purpose != FileStatus::Gone);
+    groups.retain(|group| group.purpose != FileStatus::Gone);
     let mut page = CountedCopies { next, ..CountedCopies::default() };
     let (mut room, mut passed) = (PageBudget::new(u32::MAX), 0);
     for blob in groups.chunk_by(|a, b| a.blob == b.blob) {
         passed += places[passed..].iter().take_while(|(number, _)| *number != blob[0].blob).count();
-        let totals = count(blob, without, live);
-        if totals.under_replicated > 0 || totals.misplaced > 0 {
-            let files = at_risk(view, requester, &blob[0], totals)?;
-            if !room.take(files.iter().map(|file| file.name.as_bytes().len()).sum()) {
-                // The names are very long. The next page begins with this blob.
-                page.next = group_index::scan_groups(view, &scan, passed)?.1;
-                break;
-            }
-            page.files.extend(files);
+        let (counted, others) = split(view, blob, without, live)?;
+        let (totals, other_totals) = (count(&counted, without, live), count(&others, without, live));
+        // An upload gets its last copies later.
+        let is_upload = matches!(blob[0].purpose, FileStatus::Upload { .. });
+        let lacking = if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
+        let listed = |groups: &[GroupFacts], totals, is_at_risk: bool| {
+            let lost = groups.iter().find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
+            let lost = lost.map(|group| (group.blob, group.group));
+            if is_at_risk { at_risk(view, requester, &blob[0], totals, lost) } else { Ok(Vec::new()) }
+        };
+        let files = listed(&counted, totals, totals.under_replicated > 0 || totals.misplaced > 0)?;
+        // A blob is listed once. The other list gets it when its counted chunks are done.
+        let others = listed(&others, other_totals, lacking > 0 && files.is_empty())?;
+        let name_bytes: usize = files.iter().chain(&others).map(|file| 2 * file.name.as_bytes().len()).sum();
+        if name_bytes > 0 && !room.take(name_bytes) {
+            // The names are very long. The next page begins with this blob.
+            page.next = group_index::scan_groups(view, &scan, passed)?.1;
+            break;
         }
+        page.files.extend(files);
+        page.others.extend(others);
         page.totals += totals;
         passed += blob.len();
     }
     Ok(page)
+}
+
+/// Splits the groups of a blob into the chunks that the totals count, and the others.
+fn split(
+    view: &dyn StateReader,
+    groups: &[GroupFacts],
+    without: Option<NodeId>,
+    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+) -> Result<(Vec<GroupFacts>, Vec<GroupFacts>), StateError> {
+    let GroupFacts { blob, purpose, .. } = groups[0];
+    if purpose != FileStatus::Visible && without.is_none() {
+        return Ok((Vec::new(), groups.to_vec()));
+    }
+    if purpose != FileStatus::Removed
+        || !BlobNeeds::read(view)?.of(view, blob, &BLOBS.referred(view, blob)?)?.is_given_up
+    {
+        return Ok((groups.to_vec(), Vec::new()));
+    }
+    let has_copy = |chunk: &ChunkFacts| chunk.copies.iter().any(|copy| copy.counts && live.contains_key(&copy.node));
+    let parts = groups.iter().map(|group| {
+        let (chunks, lost) = group.chunks.iter().cloned().partition(has_copy);
+        (GroupFacts { chunks, ..*group }, GroupFacts { chunks: lost, ..*group })
+    });
+    Ok(parts.unzip())
 }
 
 /// Finds the names of the files that use these blobs. Blobs that nothing uses any more are left out.
@@ -76,12 +108,13 @@ pub fn degraded_files(
     for (place, lacking) in &degraded.blobs {
         let groups = group_facts::group_facts(view, &[*place])?;
         let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else { continue };
-        for FileAtRisk { name, kind, copies, .. } in at_risk(view, requester, group, ChunkTotals::default())? {
+        for file in at_risk(view, requester, group, ChunkTotals::default(), None)? {
+            let (keeper, FileAtRisk { name, kind, copies, .. }) = (file.keeper().cloned().into(), file);
             // A file can consist of several blobs.
             if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name) {
                 file.lacking += *lacking;
-            } else if room.take(name.as_bytes().len()) {
-                files.push(DegradedFile { name, kind, copies, lacking: *lacking });
+            } else if room.take(2 * name.as_bytes().len()) {
+                files.push(DegradedFile { name, kind, copies, lacking: *lacking, keeper });
             } else {
                 return Ok(DegradedFiles { files, more: true });
             }
@@ -120,38 +153,32 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
     totals
 }
 
-/// Returns up to [`NAMES_PER_CONTENT_MAX`] files with a name that use the blob of a group. If there are none, returns the upload,
-/// or one user in the trash.
+/// Returns up to [`NAMES_PER_CONTENT_MAX`] keepers of the blob of a group. Leaves out those that matter less than another one.
 fn at_risk(
     view: &dyn StateReader,
     requester: &Requester,
     group: &GroupFacts,
     totals: ChunkTotals,
+    lost: Option<GroupId>,
 ) -> Result<Vec<FileAtRisk>, StateError> {
-    let (record, mut files) = (BLOBS.referred(view, group.blob)?, Vec::new());
-    if let BlobState::Open(open) = &record.state {
-        let UploadRecord { name, marked, .. } = UPLOADS.referred(view, open.nonce)?;
-        let is_shown = requester.below(view, &marked)?.has(Right::List);
-        let name = if is_shown { name } else { FileName::of_upload(group.blob) };
-        return Ok(vec![FileAtRisk { name, kind: FileKind::Upload, copies: group.replication, totals }]);
-    }
-    let mut users = BlobUsers::of(group.blob, &record);
-    while let Some(user) = users.next(view)?.filter(|_| files.len() < NAMES_PER_CONTENT_MAX) {
-        let user = BlobUser::read(view, user)?;
-        if user.trash().is_none() {
-            files.push(FileAtRisk {
-                name: user.name(view, requester)?,
-                kind: FileKind::Named,
-                copies: user.copies(),
-                totals,
-            });
-        } else if group.purpose != FileStatus::Visible {
-            return Ok(vec![FileAtRisk {
-                name: user.name(view, requester)?,
-                kind: FileKind::Removed,
-                copies: group.replication,
-                totals,
-            }]);
+    let (record, mut needs, mut files) = (BLOBS.referred(view, group.blob)?, BlobNeeds::read(view)?, Vec::new());
+    let least = match group.purpose {
+        FileStatus::Visible => Demand::Alarm,
+        _ if needs.of(view, group.blob, &record)?.is_given_up => Demand::GivenUp,
+        FileStatus::Upload { .. } | FileStatus::Removed | FileStatus::Gone => Demand::Quiet,
+    };
+    let mut keepers = BlobKeepers::of(group.blob, &record);
+    while files.len() < NAMES_PER_CONTENT_MAX
+        && let Some(found) = keepers.next(view, &needs.grace)?
+    {
+        let demand = found.demand(view)?;
+        if demand >= least {
+            let keeper = found.describe(view, requester)?;
+            let copies =
+                if found.role == KeeperRole::Upload { group.replication } else { needs.copies_of(view, &found)? };
+            let ((kind, name), is_given_up) = (FileKind::of(&keeper), demand == Demand::GivenUp);
+            let found = Some(KeeperAtRisk { keeper, lost, is_given_up }).into();
+            files.push(FileAtRisk { name, kind, copies, totals, found });
         }
     }
     Ok(files)

@@ -7,10 +7,10 @@ use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
-    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, HostRecord, IndexedGrant,
-    InodeRecord, InodeReservation, IssuerRecord, KeptVersion, MultipartRecord, NodeRecord, OldVersion, ReceiptRecord,
-    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
-    UploadRecord, UserRecord,
+    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, HostRecord, IndexProgress,
+    IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
+    OldVersion, ReceiptRecord, RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey,
+    TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -208,6 +208,12 @@ tables! {
     0x83 LAST_NUMBERS: Table<String, u64> => LastNumber;
 
     [SECOND]
+    /// The object that each older version and each part belongs to.
+    0x79 KEPT_AS: Table<InodeId, KeptAs> => KeptAs;
+    /// How far that table has the versions and parts from level 1. There is no row when it has all.
+    0x7A UNINDEXED: Table<(), IndexProgress> => Unindexed;
+    /// The versions that an administrator has given up, by the commit that created them.
+    0x7B GIVEN_UP: Table<CommitNumber, ()> => GivenUp;
 }
 
 macro_rules! versions {
@@ -235,6 +241,7 @@ versions! {
     Event: 1;
     FileClaims: 1;
     HostRecord: 1;
+    IndexProgress: 1;
     IndexedGrant: 1;
     InodeId: 1;
     InodeRecord: 3;
@@ -242,6 +249,7 @@ versions! {
     InvitationInfo: 1;
     IssuerRecord: 1;
     FreedBlob: 1;
+    KeptAs: 1;
     KeptVersion: 1;
     KeyHolder: 1;
     LogPosition: 1;

@@ -59,7 +59,7 @@ pub fn check(state: &Memory) {
     tables.check_versions();
     tables.check_blobs();
     tables.check_totals();
-    tables.check_objects();
+    tables.check_objects(format_level(state).unwrap());
     tables.check_usage();
     tables.check_sessions();
     access::check(state);

@@ -6,19 +6,14 @@ use super::path;
 use crate::id::{BlobNumber, InodeId};
 use crate::limit::{REPLICATED_GROUPS_MAX, REPLICATION_MAX};
 use crate::meta::blob::uses;
-use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
-use crate::meta::inode::need::BlobUser;
-use crate::meta::inode::{description, inodes, retention};
+use crate::meta::inode::{description, inodes, need, retention};
 use crate::meta::record::{InodeBody, InodeRecord, VersionLayout, VersionRecord};
 use crate::meta::state::{BLOBS, SHARES, Transaction};
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::{ChangedReplication, EventPlace, FileTarget, Replication, SetReplication};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
-
-/// Blobs that this many versions use never get fewer copies, because these versions are not all read.
-const USERS_MAX: usize = 64;
 
 /// Returns the number of copies of new files in a directory: that of the nearest directory that has one, or else of the cluster.
 pub fn inherited(view: &dyn StateReader, directory: InodeId) -> Result<u8, MetadataError> {
@@ -86,7 +81,7 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Changed
 }
 
 /// Returns the blobs that a version uses, unless one log entry cannot change so many.
-fn blobs_of(view: &dyn StateReader, version: &VersionRecord) -> Result<Vec<BlobNumber>, MetadataError> {
+pub fn blobs_of(view: &dyn StateReader, version: &VersionRecord) -> Result<Vec<BlobNumber>, MetadataError> {
     if let VersionLayout::Whole(blob) = version.layout {
         return Ok(vec![blob]);
     }
@@ -107,18 +102,9 @@ fn adjust(
     room: &mut u64,
 ) -> Result<(), MetadataError> {
     let record = BLOBS.referred(&tx.state, blob)?;
-    let (mut copies, mut users, mut count) = (asked.copies(), BlobUsers::of(blob, &record), 0);
-    while let Some(user) = users.next(&tx.state)? {
-        count += 1;
-        if count == USERS_MAX {
-            copies = copies.max(record.copies());
-            break;
-        }
-        // The old versions of the same file would keep its copies up for good.
-        if user.inode != file {
-            copies = copies.max(BlobUser::read(&tx.state, user)?.copies());
-        }
-    }
+    // The old versions of the same file would keep its copies up until they expire.
+    let others = need::asked_copies(&tx.state, (blob, &record), u8::MAX, |user| user.inode != file)?;
+    let copies = asked.copies().max(others);
     if copies == record.copies() {
         Ok(())
     } else {

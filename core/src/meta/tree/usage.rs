@@ -5,12 +5,12 @@ use crate::id::InodeId;
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::usage::{self, QuotaUsage};
 use crate::meta::inode::{inodes, mark, quota};
-use crate::meta::record::{Amount, InodeRecord, saturated};
+use crate::meta::record::{Amount, Charges, InodeRecord, saturated};
 use crate::meta::state::{QUOTAS, SUBDIRECTORIES};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::Quota;
 use crate::wire::metadata::{
-    ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, Usage, UsagePage,
+    ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage, Usage, UsagePage,
 };
 
 /// What applies to writes to a file or below a directory.
@@ -91,7 +91,14 @@ fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Res
     let sums = if record.directory().is_some() { usage::of_tree(view, inode)? } else { usage::of_inode(record) };
     let [files, directories, bytes, stored_bytes] =
         [sums.files, sums.directories, sums.bytes, sums.stored_bytes].map(saturated);
-    Ok(Usage { inode, files, directories, bytes, stored_bytes, quota: QUOTAS.get(view, inode)?.unwrap_or_default() })
+    let charges = record.is_marked().then(|| usage::charges(view, inode)).transpose()?;
+    let unnamed = charges.map(|Charges { reserved, held, trash, purged }| UnnamedUsage {
+        kept_bytes: saturated(held.bytes),
+        reserved_bytes: saturated(reserved.bytes),
+        trash_bytes: saturated((trash + purged).bytes),
+    });
+    let quota = QUOTAS.get(view, inode)?.unwrap_or_default();
+    Ok(Usage { inode, files, directories, bytes, stored_bytes, quota, unnamed: unnamed.into() })
 }
 
 fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Vec<QuotaInfo>, StateError> {

@@ -5,10 +5,10 @@
 
 use super::entries;
 use crate::id::{CommitNumber, InodeId};
-use crate::meta::inode::{inodes, mark, retention, trash, usage};
+use crate::meta::inode::{inodes, kept_index, mark, retention, trash, usage};
 use crate::meta::record::{
-    EntryTarget, InodeBody, InodePlace, InodeRecord, KeptItem, KeptVersion, MarkedDirectories, Retention, TrashItem,
-    TrashOrigin, TrashRecord,
+    EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion, MarkedDirectories, Retention,
+    TrashItem, TrashOrigin, TrashRecord,
 };
 use crate::meta::state::{INODES, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -62,6 +62,7 @@ pub fn keep(
 ) -> Result<InodeRecord, StateError> {
     let number = file.version().ok_or_else(|| INODES.damaged(id))?.created;
     insert(tx, key, number, !has_id(&file), KeptItem::File(id));
+    kept_index::add(tx, id, &KeptAs::version(key.bucket, key.text(), number, !has_id(&file)));
     let mut file = InodeRecord { place: InodePlace::Kept(marked), ..file };
     file.touch(tx.request.time);
     inodes::put(tx, id, &file).map(|()| file)

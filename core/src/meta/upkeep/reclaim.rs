@@ -15,6 +15,8 @@
 //! whose chunks are deleted. After a purge, and when much displaced or aborted data is freed ([`freed::count_waste`]), the leader
 //! asks for this backup at once.
 //!
+//! After an upgrade from level 1, the same entries also index the older versions and parts ([`kept_index`]).
+//!
 //! Uploads that a recovery has closed are kept until an operator gives them up, because they may have been committed after
 //! the backup.
 
@@ -28,7 +30,7 @@ use crate::meta::cluster::query;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::commit::{multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
-use crate::meta::inode::{extent_removal, hold, inodes, trash, version};
+use crate::meta::inode::{extent_removal, hold, inodes, kept_index, trash, version};
 use crate::meta::record::{InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord};
 use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -66,7 +68,8 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
     let is_purged = deleted::purge_excess(tx)?;
     let is_expired = expire_trash(tx, command.is_short)?;
     let is_cleared = freed::delete_groups(tx)?;
-    Ok(is_forgotten || is_closed || is_discarded || is_purged || is_expired || is_cleared)
+    let is_indexed = kept_index::catch_up(tx)?;
+    Ok(is_indexed || is_forgotten || is_closed || is_discarded || is_purged || is_expired || is_cleared)
 }
 
 /// Returns true if [`ReclaimSpace`] has something to do at the cluster time `now`.

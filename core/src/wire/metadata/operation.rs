@@ -1,10 +1,13 @@
 //! Requests with which operators find out which files lack copies, or depend on a storage node.
 
+use super::{Keeper, KeeperKind, KeeperRole};
+use crate::format::Added;
 use crate::id::NodeId;
 use crate::limit::REPLICATION_MAX;
 use crate::name::FileName;
-use crate::repair::ScanCursor;
+use crate::repair::{GroupId, ScanCursor};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Counts the live copies of the next chunks. Reads only metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,12 +28,14 @@ pub struct CountedCopies {
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
+    /// The keepers at risk whose chunks are not in `totals`, because they raise no alarm or no drain waits for them.
+    pub others: Added<2, Vec<FileAtRisk>>,
 }
 
-/// A file with chunks that lack live copies or are misplaced.
+/// A keeper with chunks that lack live copies or are misplaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileAtRisk {
-    /// The name of the file.
+    /// See [`FileKind::of`].
     pub name: FileName,
     /// Whether the file has this name now.
     pub kind: FileKind,
@@ -38,6 +43,44 @@ pub struct FileAtRisk {
     pub copies: u8,
     /// The chunks that were checked.
     pub totals: ChunkTotals,
+    /// The keeper; absent at format level 1.
+    pub found: Added<2, Option<KeeperAtRisk>>,
+}
+
+/// What format level 2 adds to a [`FileAtRisk`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeeperAtRisk {
+    /// The keeper.
+    pub keeper: Keeper,
+    /// One of its groups with a chunk that has no live copy, if there is one.
+    pub lost: Option<GroupId>,
+    /// True if an administrator has given it up.
+    pub is_given_up: bool,
+}
+
+impl FileAtRisk {
+    /// Returns the keeper, if the cluster names it.
+    #[must_use]
+    pub fn keeper(&self) -> Option<&Keeper> {
+        self.found.as_ref().map(|found| &found.keeper)
+    }
+
+    /// Returns true if an administrator has given it up.
+    #[must_use]
+    pub fn is_given_up(&self) -> bool {
+        self.found.as_ref().is_some_and(|found| found.is_given_up)
+    }
+}
+
+impl fmt::Display for FileAtRisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.keeper(), self.kind) {
+            (Some(keeper), _) => keeper.fmt(f),
+            (None, FileKind::Named) => self.name.fmt(f),
+            (None, FileKind::Upload) => f.pad(&format!("{}{}", self.name, KeeperRole::Upload.suffix())),
+            (None, FileKind::Removed) => f.pad(&format!("{}{}", self.name, KeeperRole::Trash.suffix())),
+        }
+    }
 }
 
 /// Lists the files that the leader's repair has found to lack the most copies. It does not scan the metadata.
@@ -56,7 +99,7 @@ pub struct DegradedFiles {
 /// A file with chunks that lack live copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DegradedFile {
-    /// The name of the file.
+    /// See [`FileKind::of`].
     pub name: FileName,
     /// Whether the file has this name now.
     pub kind: FileKind,
@@ -64,6 +107,8 @@ pub struct DegradedFile {
     pub copies: u8,
     /// Its chunks that have fewer.
     pub lacking: LackingChunks,
+    /// The keeper; absent at format level 1.
+    pub keeper: Added<2, Option<Keeper>>,
 }
 
 /// Numbers of chunks with too few live copies. The index is the number of their live copies.
@@ -99,6 +144,24 @@ pub enum FileKind {
     Upload,
     /// The version was deleted or replaced, and can be restored.
     Removed,
+}
+
+impl FileKind {
+    /// Describes a keeper for format level 1, which has fewer kinds. The name then says what the keeper is, so that nobody takes
+    /// an older version for the current one.
+    #[must_use]
+    pub fn of(keeper: &Keeper) -> (FileKind, FileName) {
+        let name = keeper.name.clone();
+        match keeper.role.kind() {
+            KeeperKind::File => (FileKind::Named, name),
+            KeeperKind::Upload => (FileKind::Upload, name),
+            KeeperKind::Trash | KeeperKind::Displaced => (FileKind::Removed, name),
+            KeeperKind::OlderVersion | KeeperKind::Part | KeeperKind::Held => {
+                let whole = FileName::new([name.as_bytes(), keeper.role.suffix().as_bytes()].concat());
+                (FileKind::Named, whole.ok().or(keeper.id.inode().map(FileName::of_nameless)).unwrap_or(name))
+            }
+        }
+    }
 }
 
 /// Numbers of chunks, by their live copies.

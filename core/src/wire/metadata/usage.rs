@@ -1,6 +1,7 @@
 //! Requests about usage and quotas. None of them reads the tree below a directory, except [`CheckUsage`].
 
 use super::{FileTarget, Quota, QuotaKind};
+use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::QUOTA_NEARLY_FULL_PERCENT;
 use crate::name::NameBytes;
@@ -38,6 +39,19 @@ pub struct Usage {
     pub stored_bytes: u64,
     /// The limits of the directory itself.
     pub quota: Quota,
+    /// What belongs to it outside of its tree. Only a bucket, and a directory with a quota or grants, has these sums.
+    pub unnamed: Added<2, Option<UnnamedUsage>>,
+}
+
+/// The stored bytes of the keepers without a name below a directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnnamedUsage {
+    /// Those of older versions, parts and held files. Quotas count them as used.
+    pub kept_bytes: u64,
+    /// Those that open uploads have reserved.
+    pub reserved_bytes: u64,
+    /// Those of the trash.
+    pub trash_bytes: u64,
 }
 
 /// Lists the directories in a directory with their usage, in the order of their ids.
@@ -83,7 +97,7 @@ pub struct QuotaInfo {
     pub directory: NameBytes,
     /// Its limits.
     pub quota: Quota,
-    /// Its tree, and the deleted files that sessions hold.
+    /// Its tree, its older versions and parts, and the deleted files that sessions hold.
     pub used: QuotaAmount,
     /// The reservations of open uploads.
     pub reserved: QuotaAmount,

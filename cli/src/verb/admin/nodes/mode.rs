@@ -9,7 +9,7 @@ use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, DrainProgress, FileName};
+use dfs_client::{Client, DrainProgress};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::ByteCount;
@@ -265,7 +265,7 @@ impl RemoveArgs {
         let mut example = String::new();
         let remember = |file: FileAtRisk| {
             if file.totals.unavailable > 0 {
-                example = format!(", such as of {}", describe(file.kind, &file.name));
+                example = format!(", such as of {file}");
             }
         };
         let left = client.admin().count_copies(Some(node.id), remember).await?;
@@ -354,30 +354,24 @@ fn stuck_files(why: WaitReason, progress: &DrainProgress) -> String {
     if !why.is_stuck() {
         return String::new();
     }
-    let files = progress.files.iter().map(|(kind, name)| format!("\n  {}", describe(*kind, name)));
-    format!(": {}. Among the files:{}", way_out(why), files.collect::<String>())
+    let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
+    let lost =
+        if progress.left.unavailable > 0 { "\nif they are lost for good, see `dfs-cli give-up --help`" } else { "" };
+    format!(": {}. Among the files:{files}{lost}", way_out(why))
 }
 
 /// Lists the files that need more copies than the other nodes can have.
 fn too_many_copies(node: NodeName, progress: &DrainProgress) -> Failure {
-    for ((kind, name), copies) in &progress.oversized {
-        note(format_args!("{} needs {copies} copies", describe(*kind, name)));
+    for file in &progress.oversized {
+        note(format_args!("{file} needs {} copies", file.copies));
     }
     let staying = progress.staying;
-    let lower = match progress.oversized.keys().any(|(kind, _)| *kind == FileKind::Named) {
-        true => format!("run `dfs-cli replication --name NAME --copies {staying}` for each file"),
+    let lower = match progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
+        true => format!("run `dfs-cli replication --name NAME --copies {staying}` for each file that is not locked"),
         false => "let the uploads finish".to_owned(),
     };
     let cause =
         format!("the drain of {node} cannot end: files need more copies than the {staying} other nodes can have");
     Failure::new(Exit::Refused, cause)
         .hint(format_args!("add a storage node, or {lower}; then run this command again. {node} is still draining"))
-}
-
-fn describe(kind: FileKind, name: &FileName) -> String {
-    match kind {
-        FileKind::Named => name.to_string(),
-        FileKind::Upload => format!("{name} (open upload)"),
-        FileKind::Removed => format!("{name} (deleted or replaced)"),
-    }
 }

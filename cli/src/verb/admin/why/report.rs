@@ -16,11 +16,15 @@ pub enum WhyReport {
         file: Vec<String>,
         #[serde(flatten)]
         worst: ChunkAnswer,
+        /// The older versions, parts, files in the trash and open uploads of its name that lack replicas.
+        others: Vec<String>,
     },
     /// A file that is empty or one hole.
     FileWithoutChunks {
         /// The name of the file, and why it needs no storage node.
         file: Vec<String>,
+        /// The other keepers of its name that lack replicas.
+        others: Vec<String>,
     },
     /// A storage node.
     Node {
@@ -44,6 +48,8 @@ pub enum WhyReport {
 pub struct ChunkAnswer {
     /// The name of the chunk, and how many live replicas it has.
     pub chunk: Vec<String>,
+    /// The first files, older versions and other keepers that need its blob.
+    pub keepers: Vec<String>,
     /// What its repair waits for; empty if it does not wait.
     pub waits: Vec<String>,
     /// What to do.
@@ -56,8 +62,15 @@ pub struct ChunkAnswer {
 
 impl ChunkAnswer {
     fn parts(&self) -> Vec<(&'static str, &Vec<String>)> {
-        let ChunkAnswer { chunk, waits, next, nodes, receipts } = self;
-        vec![("chunk", chunk), ("waits", waits), ("next", next), ("nodes", nodes), ("receipts", receipts)]
+        let ChunkAnswer { chunk, keepers, waits, next, nodes, receipts } = self;
+        vec![
+            ("chunk", chunk),
+            ("keepers", keepers),
+            ("waits", waits),
+            ("next", next),
+            ("nodes", nodes),
+            ("receipts", receipts),
+        ]
     }
 }
 
@@ -66,8 +79,10 @@ impl WhyReport {
     pub fn text(&self) -> String {
         let parts = match self {
             WhyReport::Chunk(chunk) => chunk.parts(),
-            WhyReport::File { file, worst } => [vec![("file", file)], worst.parts()].concat(),
-            WhyReport::FileWithoutChunks { file } => vec![("file", file)],
+            WhyReport::File { file, worst, others } => {
+                [vec![("file", file)], worst.parts(), vec![("others", others)]].concat()
+            }
+            WhyReport::FileWithoutChunks { file, others } => vec![("file", file), ("others", others)],
             WhyReport::Node { node, disk, chunks, next, events, receipts } => vec![
                 ("node", node),
                 ("disk", disk),

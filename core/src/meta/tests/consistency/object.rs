@@ -13,8 +13,15 @@ pub struct ObjectRows {
     nulls: Vec<(InodeId, NameBytes, CommitNumber)>,
     indexed_nulls: Vec<(InodeId, NameBytes, CommitNumber)>,
     uploads: BTreeSet<MultipartId>,
+    ended: BTreeSet<MultipartId>,
     with_parts: BTreeSet<MultipartId>,
     made_of_parts: BTreeSet<CommitNumber>,
+    /// What the index must say about each older version and part, and what it says.
+    roles: BTreeMap<InodeId, KeeperRole>,
+    indexed: BTreeMap<InodeId, KeeperRole>,
+    /// True if the index may lack rows.
+    is_indexing: bool,
+    given_up: BTreeSet<CommitNumber>,
 }
 
 impl ObjectRows {
@@ -26,7 +33,11 @@ impl ObjectRows {
                 assert_ne!(self.buckets[&bucket].versioning, Versioning::Off);
                 self.nulls.extend(row.is_null.then_some((bucket, key, number)));
                 match row.item {
-                    KeptItem::File(id) => self.kept.push(id),
+                    KeptItem::File(id) => {
+                        self.kept.push(id);
+                        let version = if row.is_null { ObjectVersion::Null } else { ObjectVersion::Id(number) };
+                        self.roles.insert(id, KeeperRole::OlderVersion(version));
+                    }
                     KeptItem::Marker { marked, .. } => self.charged.push(marked),
                 }
             }
@@ -36,19 +47,23 @@ impl ObjectRows {
                 self.uploads.insert(id);
                 self.charged.push(record.marked);
             }
-            StateRecord::EndedMultipart(_, id) => assert!(self.uploads.insert(id)),
-            StateRecord::Part((upload, _), id) => {
+            StateRecord::EndedMultipart(_, id) => assert!(self.uploads.insert(id) && self.ended.insert(id)),
+            StateRecord::Part((upload, number), id) => {
+                self.roles.insert(id, KeeperRole::Part(upload, number as u16));
                 self.with_parts.insert(upload);
                 self.kept.push(id);
             }
             StateRecord::VersionPart((created, _), _) => self.made_of_parts.extend([created]),
+            StateRecord::KeptAs(id, kept) => self.indexed.extend([(id, kept.role)]),
+            StateRecord::Unindexed(..) => self.is_indexing = true,
+            StateRecord::GivenUp(created, ()) => self.given_up.extend([created]),
             _ => {}
         }
     }
 }
 
 impl Tables {
-    pub(super) fn check_objects(&self) {
+    pub(super) fn check_objects(&self, level: FormatLevel) {
         let (rows, mut kept) = (&self.objects, self.objects.kept.clone());
         kept.sort();
         let files = self.inodes.iter().filter(|(_, file)| matches!(file.place, InodePlace::Kept(_)));
@@ -60,7 +75,13 @@ impl Tables {
             .values()
             .filter_map(InodeRecord::version)
             .chain(self.old_versions.values().map(|it| &it.version));
-        assert!(rows.made_of_parts.is_subset(&versions.map(|version| version.created).collect()));
+        let versions = versions.map(|version| version.created).collect();
+        assert!(rows.made_of_parts.is_subset(&versions) && rows.given_up.is_subset(&versions));
+        assert!(rows.indexed.iter().all(|(id, role)| rows.roles.get(id) == Some(role)), "wrong rows in the index");
+        // Nobody asks for the parts of an upload that has ended.
+        let is_open = |role: &KeeperRole| !matches!(role, KeeperRole::Part(upload, _) if rows.ended.contains(upload));
+        let is_complete = rows.roles.iter().all(|(id, role)| rows.indexed.contains_key(id) || !is_open(role));
+        assert!(is_complete || rows.is_indexing || !level.has(Behaviour::IndexesKeepers), "the index lacks rows");
         let marked = self.inodes.iter().filter(|(_, it)| it.directory().is_some_and(|state| state.marks.is_bucket));
         assert!(marked.map(|(id, _)| id).eq(rows.buckets.keys()));
         assert_eq!(rows.owned, 2 * rows.buckets.len());

@@ -208,9 +208,9 @@ impl Model {
         self.files.iter().filter(|(inode, _)| self.links(**inode) > 0).map(|(_, version)| version)
     }
 
-    /// Returns true if a file with a name uses a blob.
+    /// Returns true if a file with a name has bytes of a blob.
     pub fn is_visible(&self, blob: BlobNumber) -> bool {
-        self.named_files().any(|version| self.blobs(version).contains(&blob))
+        self.named_files().any(|version| version.content.blobs().any(|used| used == blob))
     }
 
     /// Returns the number of files with a name, and their bytes.

@@ -1,0 +1,171 @@
+//! `give-up`: ends the alarm for files, versions and other keepers whose bytes are lost.
+
+use crate::command::confirmation::{check_can_confirm, confirmed};
+use crate::command::connect::ClusterArgs;
+use crate::command::exit::Exit;
+use crate::command::failure::Failure;
+use crate::command::name_argument::directory_name;
+use crate::command::remote_path::{RemotePath, remote_path};
+use crate::command::runtime::run_with_client;
+use crate::view::output::{note, print, print_lines};
+use crate::view::table::count;
+use clap::Args;
+use dfs_client::report::KeeperReport;
+use dfs_client::{Client, FileName, LostKeeper};
+use dfs_core::wire::metadata::{Keeper, KeeperFate, KeeperRole, ObjectVersion};
+use dfs_transport::world::World;
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// Maximum number of keepers that one search finds. The command searches again when it has given them up.
+const ROUND_MAX: usize = 100_000;
+/// Maximum number of keepers that the question lists.
+const ASKED_MAX: usize = 20;
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli give-up --all --dry-run
+  dfs-cli give-up photos/cat.jpg
+  dfs-cli give-up vault/db --version-id 000000000000002a
+
+Use this when the storage nodes that had the only copies of some chunks will not return. It affects only what has a chunk without a copy, or with copies only on dead nodes that are not in maintenance. `status` and `fsck` then no longer fail because of it, and no drain waits for it.
+
+A file or an older version goes to the trash, from where `undelete` restores it if a copy returns. A locked version stays with its other chunks until its lock ends, and can be read again if a copy returns. A part or an open upload is discarded.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct GiveUpArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Only this older version of an object
+    #[arg(long, value_name = "ID", conflicts_with = "all")]
+    version_id: Option<ObjectVersion>,
+    /// Only list what would be given up
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct Target {
+    /// File or directory, with its older versions, parts and trash
+    #[arg(value_name = "NAME", value_parser = remote_path())]
+    path: Option<RemotePath>,
+    /// The same, taken literally
+    #[arg(short, long, value_parser = directory_name())]
+    name: Option<FileName>,
+    /// Everything that has lost a chunk
+    #[arg(long)]
+    all: bool,
+}
+
+/// One line of the output of `give-up`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GiveUpReport {
+    /// The whole name.
+    name: String,
+    #[serde(flatten)]
+    keeper: KeeperReport,
+    /// Number of its chunks without a live replica.
+    unavailable_chunks: u64,
+    /// What has become of it: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
+    result: Option<&'static str>,
+}
+
+impl GiveUpArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let path = self.target.name.clone().map(RemotePath::from).or(self.target.path.clone());
+        if let Some(path) = &path {
+            path.below_root().map_err(|failure| failure.hint("use --all for the whole cluster"))?;
+        }
+        check_can_confirm(self.yes || self.dry_run)?;
+        run_with_client(
+            |world| self.cluster.of(&path)?.client(world),
+            async |world, client| self.give_up(world, client, &path.clone().unwrap_or_default()).await,
+        )
+    }
+
+    /// Searches until nothing new is found, because a search finds only some of the keepers that share a blob.
+    async fn give_up(&self, world: &World, client: &Client, path: &RemotePath) -> Result<(), Failure> {
+        let (mut tried, mut refused, prefix) = (BTreeSet::new(), 0, path.prefix());
+        loop {
+            let is_wanted = |keeper: &Keeper| {
+                (path.file() == Some(&keeper.name) || keeper.name.as_bytes().starts_with(&prefix))
+                    && self.version_id.is_none_or(|version| keeper.role == KeeperRole::OlderVersion(version))
+                    && !tried.contains(keeper)
+            };
+            let lost = client.admin().lost_keepers(ROUND_MAX, is_wanted).await?.ok_or_else(|| {
+                Failure::new(Exit::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
+            })?;
+            if lost.is_empty() {
+                break;
+            }
+            if self.dry_run {
+                return lost.iter().try_for_each(|lost| self.show(lost, None));
+            }
+            if !self.yes && !confirmed(world, question(&lost)).await? {
+                return Err(Failure::new(Exit::Failure, "these were not given up"));
+            }
+            for lost in lost {
+                if let Some(fate) = client.admin().give_up(&lost).await? {
+                    refused += u64::from(fate == KeeperFate::NotLost);
+                    self.show(&lost, Some(fate))?;
+                }
+                tried.insert(lost.keeper);
+            }
+        }
+        if refused > 0 {
+            let message = format!("{} not given up, because a copy may return", count(refused, "was", "were"));
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("start its node; or wait until that is dead, and not in maintenance"));
+        }
+        match (tried.is_empty(), self.target.all) {
+            (true, false) => Err(Failure::new(Exit::NotFound, format_args!("nothing to give up at {path}"))
+                .hint("`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds damage")),
+            (true, true) => {
+                note("nothing to give up");
+                Ok(())
+            }
+            (false, _) => Ok(()),
+        }
+    }
+
+    fn show(&self, lost: &LostKeeper, fate: Option<KeeperFate>) -> Result<(), Failure> {
+        let (result, words) = fate.map(describe).unzip();
+        if self.json {
+            let (name, keeper) = (lost.keeper.name.to_string(), lost.keeper.role.into());
+            return print_lines(&[GiveUpReport { name, keeper, unavailable_chunks: lost.chunks, result }]);
+        }
+        print(format_args!("{}; {}\n", line(lost), words.unwrap_or("would be given up")))
+    }
+}
+
+fn line(lost: &LostKeeper) -> String {
+    format!("{}: {} without a live copy", lost.keeper, count(lost.chunks, "chunk", "chunks"))
+}
+
+fn question(lost: &[LostKeeper]) -> String {
+    let listed: String = lost.iter().take(ASKED_MAX).map(|lost| line(lost) + "\n").collect();
+    let more = if lost.len() > ASKED_MAX { format!("and {} more\n", lost.len() - ASKED_MAX) } else { String::new() };
+    format!("{listed}{more}give these up, and delete those that are not locked? [y/N] ")
+}
+
+/// Returns the word for JSON, and the text.
+fn describe(fate: KeeperFate) -> (&'static str, &'static str) {
+    match fate {
+        KeeperFate::NotLost => ("not_lost", "not given up"),
+        KeeperFate::Deleted => ("deleted", "given up, and moved to the trash"),
+        KeeperFate::Discarded => ("discarded", "discarded; its client must send it again"),
+        KeeperFate::Locked => ("locked", "given up; it is locked, so it stays with its other chunks"),
+        KeeperFate::Expires => ("expires", "given up; it goes at its usual time"),
+    }
+}

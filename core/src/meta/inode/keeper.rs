@@ -1,0 +1,244 @@
+//! Reads the [keepers](crate::model::KeeperKind) of blobs from the state, and names them.
+//!
+//! A blob records only the versions that use it. Which kind of keeper a version is follows from where its file is now.
+
+use super::requester::Requester;
+use super::trash::RemovalGrace;
+use super::{description, inodes};
+use crate::id::{BlobNumber, InodeId, Revision};
+use crate::meta::blob::uses::BlobUsers;
+use crate::meta::record::{
+    BlobRecord, BlobState, InodeBody, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion, Retention,
+    TrashKey, UploadRecord, VersionId, VersionLayout, VersionRecord,
+};
+use crate::meta::state::{BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS};
+use crate::meta::table::{StateError, StateReader};
+use crate::model::{FileTarget, Keeper, KeeperId, KeeperKind, KeeperRole, ObjectLock, ObjectVersion, Right, Rights};
+use crate::name::FileName;
+
+/// The record that keeps a blob.
+pub enum KeeperRecord {
+    /// The current version of this file.
+    Current(InodeId, InodeRecord),
+    /// A version that this file had before.
+    Old(InodeId, OldVersion),
+    /// An open upload, and its blob.
+    Upload(UploadRecord, BlobRecord),
+}
+
+impl KeeperRecord {
+    /// Reads a version, if it still has a record.
+    pub fn of_version(
+        view: &dyn StateReader,
+        VersionId { inode, created }: VersionId,
+    ) -> Result<Option<KeeperRecord>, StateError> {
+        match INODES.get(view, inode)?.filter(|file| file.version().is_some_and(|version| version.created == created)) {
+            Some(file) => Ok(Some(KeeperRecord::Current(inode, file))),
+            None => Ok(OLD_VERSIONS.get(view, (inode, created))?.map(|old| KeeperRecord::Old(inode, old))),
+        }
+    }
+
+    /// Reads a version that a blob has recorded as its user.
+    pub fn of_user(view: &dyn StateReader, user: VersionId) -> Result<KeeperRecord, StateError> {
+        Ok(KeeperRecord::of_version(view, user)?.ok_or_else(|| OLD_VERSIONS.damaged((user.inode, user.created)))?)
+    }
+
+    /// Returns the version, unless this is an upload.
+    pub fn version(&self) -> Option<&VersionRecord> {
+        match self {
+            KeeperRecord::Current(_, file) => file.version(),
+            KeeperRecord::Old(_, old) => Some(&old.version),
+            KeeperRecord::Upload(..) => None,
+        }
+    }
+
+    /// Returns the number of copies that it asks for.
+    pub fn copies(&self) -> u8 {
+        match self {
+            KeeperRecord::Current(_, InodeRecord { body: InodeBody::File(_, redundancy), .. })
+            | KeeperRecord::Old(_, OldVersion { redundancy, .. })
+            | KeeperRecord::Upload(_, BlobRecord { redundancy, .. }) => redundancy.copies(),
+            KeeperRecord::Current(_, InodeRecord { body: InodeBody::Directory(_), .. }) => 0,
+        }
+    }
+
+    /// Returns the target by which rights on it are judged, unless this is an upload.
+    pub fn target(&self) -> Option<FileTarget> {
+        match self {
+            KeeperRecord::Current(inode, _) => Some(FileTarget::Inode(*inode)),
+            KeeperRecord::Old(inode, old) => {
+                Some(FileTarget::Revision(Revision { inode: *inode, commit: old.version.commit }))
+            }
+            KeeperRecord::Upload(..) => None,
+        }
+    }
+}
+
+/// A keeper that exists now. Its bytes can be read, or will be when it is committed.
+pub struct FoundKeeper {
+    pub id: KeeperId,
+    pub role: KeeperRole,
+    pub record: KeeperRecord,
+    /// The object of an older version or part. Absent for one from level 1 that is not indexed yet. That is taken for a version.
+    pub kept: Option<KeptAs>,
+}
+
+impl FoundKeeper {
+    /// Reads a keeper. Returns `None` if it does not exist, or has expired.
+    pub fn read(view: &dyn StateReader, grace: &RemovalGrace, id: KeeperId) -> Result<Option<FoundKeeper>, StateError> {
+        let record = match id {
+            KeeperId::Version(inode, created) | KeeperId::Displaced(inode, created) => {
+                KeeperRecord::of_version(view, VersionId { inode, created })?
+            }
+            KeeperId::Upload(number) => {
+                let Some(blob) = BLOBS.get(view, number)? else { return Ok(None) };
+                let BlobState::Open(open) = &blob.state else { return Ok(None) };
+                Some(KeeperRecord::Upload(UPLOADS.referred(view, open.nonce)?, blob))
+            }
+        };
+        record.map_or(Ok(None), |record| FoundKeeper::classify(view, grace, id, record))
+    }
+
+    fn classify(
+        view: &dyn StateReader,
+        grace: &RemovalGrace,
+        id: KeeperId,
+        record: KeeperRecord,
+    ) -> Result<Option<FoundKeeper>, StateError> {
+        let removed = |key: TrashKey| {
+            let role = if key.retention == Retention::Brief { KeeperRole::Displaced } else { KeeperRole::Trash };
+            (!grace.is_over(key)).then_some(role)
+        };
+        let held = |inode| -> Result<_, StateError> {
+            Ok(CLAIMS.get(view, inode)?.and_then(|claims| claims.0.into_keys().next()).map(KeeperRole::Held))
+        };
+        let mut kept = None;
+        let role = match &record {
+            KeeperRecord::Upload(..) => Some(KeeperRole::Upload),
+            KeeperRecord::Old(_, old) => removed(old.trash),
+            KeeperRecord::Current(inode, file) => match &file.place {
+                InodePlace::Root | InodePlace::Linked { .. } => Some(KeeperRole::File),
+                InodePlace::Held(_) => held(*inode)?,
+                InodePlace::Trash(key) => match key.retention {
+                    Retention::Grace if !grace.is_over(*key) => Some(KeeperRole::Trash),
+                    Retention::Grace | Retention::Brief | Retention::Purged => held(*inode)?.or(removed(*key)),
+                    Retention::Expired => None,
+                },
+                InodePlace::Kept(_) => {
+                    kept = KEPT_AS.get(view, *inode)?;
+                    let numbered = file.version().filter(|it| it.object.as_ref().is_some_and(|it| it.has_id));
+                    let version = numbered.map_or(ObjectVersion::Null, |it| ObjectVersion::Id(it.created));
+                    Some(kept.as_ref().map_or(KeeperRole::OlderVersion(version), |kept| kept.role))
+                }
+            },
+        };
+        let role = role.map(|role| if let KeeperId::Displaced(..) = id { KeeperRole::Displaced } else { role });
+        Ok(role.map(|role| FoundKeeper { id, role, record, kept }))
+    }
+
+    /// Returns true if an administrator has given it up.
+    pub fn is_given_up(&self, view: &dyn StateReader) -> Result<bool, StateError> {
+        let Some(version) = self.record.version() else { return Ok(false) };
+        let can_be = match self.role.kind() {
+            // Without a lock it went to the trash. So it was restored since, and counts again.
+            KeeperKind::File | KeeperKind::OlderVersion | KeeperKind::Part => {
+                version.object.as_ref().is_some_and(|object| object.lock != ObjectLock::default())
+            }
+            KeeperKind::Held | KeeperKind::Trash | KeeperKind::Displaced => true,
+            KeeperKind::Upload => false,
+        };
+        Ok(can_be && GIVEN_UP.contains(view, version.created)?)
+    }
+
+    /// Returns the rights of `requester` where the keeper is, or was last.
+    pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
+        match &self.record {
+            KeeperRecord::Current(inode, file) => requester.at_first_name(view, *inode, file),
+            KeeperRecord::Old(inode, old) => {
+                let now = inodes::get(view, *inode)?.map(|file| requester.at_first_name(view, *inode, &file));
+                Ok(now.unwrap_or(Ok(Rights::ALL))? & requester.on_old_version(view, old)?)
+            }
+            KeeperRecord::Upload(upload, _) => requester.below(view, &upload.marked),
+        }
+    }
+
+    /// Returns the whole name that it has, had or will get. Without one, that is its number in its nearest marked directory.
+    pub fn name(&self, view: &dyn StateReader) -> Result<FileName, StateError> {
+        let (inode, file) = match &self.record {
+            KeeperRecord::Upload(upload, _) => return Ok(upload.name.clone()),
+            KeeperRecord::Old(inode, old) => return description::name_of_old(view, *inode, old),
+            KeeperRecord::Current(inode, file) => (*inode, file),
+        };
+        if let Some(KeptAs { bucket, key, .. }) = &self.kept
+            && let Some(name) = BUCKETS.get(view, *bucket)?.and_then(|it| it.name.directory().join(key).ok())
+        {
+            return Ok(name);
+        }
+        let name = description::name_of(view, inode, file)?;
+        if file.links() > 0 || name != FileName::of_nameless(inode) {
+            return Ok(name);
+        }
+        number_in(view, &super::mark::of_inode(view, inode, file)?, name)
+    }
+
+    /// Describes the keeper. It gets only a number as its name if `requester` may not list it.
+    pub fn describe(&self, view: &dyn StateReader, requester: &Requester) -> Result<Keeper, StateError> {
+        let name = match self.id {
+            _ if self.rights(view, requester)?.has(Right::List) => self.name(view)?,
+            KeeperId::Version(inode, _) | KeeperId::Displaced(inode, _) => FileName::of_nameless(inode),
+            KeeperId::Upload(blob) => FileName::of_upload(blob),
+        };
+        Ok(Keeper { name, role: self.role, id: self.id })
+    }
+
+    /// Returns true if it keeps this blob.
+    pub fn keeps(&self, view: &dyn StateReader, blob: BlobNumber) -> Result<bool, StateError> {
+        let Some(version) = self.record.version() else { return Ok(self.id == KeeperId::Upload(blob)) };
+        let is_displaced = matches!(self.id, KeeperId::Displaced(..));
+        Ok(match version.layout {
+            VersionLayout::Whole(own) => own == blob && !is_displaced,
+            VersionLayout::Extents(_) => {
+                SHARES.get(view, (version.created, blob))?.is_some_and(|share| (share.current == 0) == is_displaced)
+            }
+        })
+    }
+}
+
+/// Puts the number of a file below the nearest of these directories that is still in the tree.
+fn number_in(view: &dyn StateReader, marked: &MarkedDirectories, number: FileName) -> Result<FileName, StateError> {
+    for directory in &marked.0 {
+        if let Some(link) = inodes::get(view, *directory)?.as_ref().and_then(InodeRecord::first_link) {
+            return Ok(description::whole_name(view, link)?.join(number.as_bytes()).unwrap_or(number));
+        }
+    }
+    Ok(number)
+}
+
+/// Reads the keepers of a blob one after the other.
+pub struct BlobKeepers {
+    blob: BlobNumber,
+    is_open: bool,
+    users: BlobUsers,
+}
+
+impl BlobKeepers {
+    pub fn of(blob: BlobNumber, record: &BlobRecord) -> BlobKeepers {
+        BlobKeepers { blob, is_open: matches!(record.state, BlobState::Open(_)), users: BlobUsers::of(blob, record) }
+    }
+
+    pub fn next(&mut self, view: &dyn StateReader, grace: &RemovalGrace) -> Result<Option<FoundKeeper>, StateError> {
+        if std::mem::take(&mut self.is_open) {
+            return FoundKeeper::read(view, grace, KeeperId::Upload(self.blob));
+        }
+        while let Some(user @ VersionId { inode, created }) = self.users.next(view)? {
+            let record = KeeperRecord::of_user(view, user)?;
+            let has_extents = record.version().is_some_and(|it| matches!(it.layout, VersionLayout::Extents(_)));
+            let is_displaced = has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|it| it.current == 0);
+            let id = if is_displaced { KeeperId::Displaced(inode, created) } else { KeeperId::Version(inode, created) };
+            if let Some(found) = FoundKeeper::classify(view, grace, id, record)? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+}

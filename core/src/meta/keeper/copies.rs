@@ -1,0 +1,54 @@
+//! Changes the number of copies of a keeper that has no name by which `SetReplication` could find it.
+
+use crate::limit::REPLICATED_GROUPS_MAX;
+use crate::meta::blob::uses;
+use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
+use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::inode::{inodes, need, retention};
+use crate::meta::record::{InodeBody, InodeRecord, OldVersion};
+use crate::meta::state::{BLOBS, OLD_VERSIONS, Transaction};
+use crate::meta::table::MetadataError;
+use crate::meta::tree::{path, replication};
+use crate::model::{ChangedReplication, EventPlace, KeeperKind, Replication, SetKeeperCopies};
+use crate::quorum::Redundancy;
+use crate::refusal::Refusal;
+
+/// Changes the number of copies of a keeper. Repair then makes or deletes copies. A locked version never gets fewer.
+pub fn set(tx: &mut Transaction<'_>, request: &SetKeeperCopies) -> Result<ChangedReplication, MetadataError> {
+    let found = FoundKeeper::read(&tx.state, &RemovalGrace::read(&tx.state, tx.counters.time)?, request.keeper)?;
+    let keeper = found.filter(|keeper| keeper.role.kind().follows_replication()).ok_or(Refusal::NotFound)?;
+    if keeper.role.kind() == KeeperKind::OlderVersion && keeper.kept.is_none() {
+        // The index gets its key soon.
+        return Err(Refusal::Unavailable.into());
+    }
+    let (name, before) = (keeper.name(&tx.state)?, keeper.record.copies());
+    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &name.clone().into())?)?;
+    let copies = replication::allowed(&tx.state, request.copies, inherited)?;
+    let (redundancy, version) = (Redundancy::Copies(copies), keeper.record.version().ok_or(Refusal::NotFound)?.clone());
+    let blobs = replication::blobs_of(&tx.state, &version)?;
+    let inode = match keeper.record {
+        KeeperRecord::Current(inode, file) => {
+            if copies < before {
+                retention::check_unlocked(tx, &file, false)?;
+            }
+            inodes::put(tx, inode, &InodeRecord { body: InodeBody::File(version, redundancy), ..file })?;
+            inode
+        }
+        KeeperRecord::Old(inode, old) => {
+            tx.put(OLD_VERSIONS, (inode, version.created), &OldVersion { redundancy, ..old });
+            inode
+        }
+        KeeperRecord::Upload(..) => return Err(Refusal::NotFound.into()),
+    };
+    let mut room = REPLICATED_GROUPS_MAX;
+    for blob in blobs {
+        let record = BLOBS.referred(&tx.state, blob)?;
+        if record.copies() < copies {
+            uses::set_redundancy(tx, (blob, record), redundancy, &mut room)?;
+        } else {
+            need::lower(tx, blob, &mut room)?;
+        }
+    }
+    let after = Replication { copies, is_directory: false };
+    Ok(ChangedReplication { place: EventPlace::new(inode, name.as_bytes()), before, after })
+}

@@ -1,0 +1,254 @@
+//! Lists the keepers of one kind by their names. Each kind is read from the table that has it.
+//!
+//! A page reads a limited number of rows. It never ends at a name that the caller may not list, because its position has the name.
+
+use super::blobs;
+use crate::id::{BlobNumber, CommitNumber, InodeId};
+use crate::limit::NAME_BYTES_MAX;
+use crate::meta::cluster::query;
+use crate::meta::inode::inodes;
+use crate::meta::inode::keeper::{FoundKeeper, KeeperRecord};
+use crate::meta::inode::requester::Requester;
+use crate::meta::inode::trash::RemovalGrace;
+use crate::meta::record::{InodePlace, KeptAs, KeptItem, Retention, TrashItem, TrashKey};
+use crate::meta::state::{BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH};
+use crate::meta::table::{Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table};
+use crate::meta::tree::path;
+use crate::model::{Keeper, KeeperId, KeeperKind, MultipartId, Right};
+use crate::name::NameBytes;
+use crate::refusal::Refusal;
+use crate::time::ClusterTime;
+use crate::wire::metadata::{KeeperCursor, KeeperNames, KeeperPage, ListedKeeper};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// Returns one page of the keepers with these names, from `position` on.
+///
+/// # Errors
+/// [`Refusal::Malformed`] for the files with a name, which have a listing of their own.
+pub fn list(
+    view: &dyn StateReader,
+    requester: &Requester,
+    (kind, names): (KeeperKind, &KeeperNames),
+    position: KeeperCursor,
+) -> Result<KeeperPage, MetadataError> {
+    if names.prefix.len() > NAME_BYTES_MAX + 1 {
+        return Ok(KeeperPage::default());
+    }
+    let (grace, room) = (RemovalGrace::read(view, query::time(view)?)?, PageBudget::new(u32::MAX));
+    let mut page = Listing { view, requester, grace, kind, names, room, position, keepers: Vec::new(), is_full: false };
+    match kind {
+        KeeperKind::File => return Err(Refusal::Malformed.into()),
+        KeeperKind::OlderVersion => page.older_versions()?,
+        KeeperKind::Part => page.parts()?,
+        KeeperKind::Held | KeeperKind::Displaced if names.is_whole => {}
+        KeeperKind::Held => page.held_files()?,
+        KeeperKind::Trash => page.trash()?,
+        KeeperKind::Displaced => page.displaced()?,
+        KeeperKind::Upload => page.uploads()?,
+    }
+    Ok(KeeperPage { keepers: page.keepers, next: page.is_full.then_some(page.position) })
+}
+
+/// A page while it is filled.
+struct Listing<'l> {
+    view: &'l dyn StateReader,
+    requester: &'l Requester,
+    grace: RemovalGrace,
+    kind: KeeperKind,
+    names: &'l KeeperNames,
+    room: PageBudget,
+    position: KeeperCursor,
+    keepers: Vec<ListedKeeper>,
+    is_full: bool,
+}
+
+impl Listing<'_> {
+    fn older_versions(&mut self) -> Result<(), StateError> {
+        let Some(keys) = self.keys()? else { return Ok(()) };
+        let mut rows =
+            self.scan(KEPT_VERSIONS, (keys.bucket(), keys.names.prefix.clone(), Reverse(CommitNumber(u64::MAX))));
+        while let Some((row, version)) = self.next(&mut rows)?.filter(|((bucket, key, _), _)| keys.has(*bucket, key)) {
+            let (encoded, (bucket, key, Reverse(created))) = (KEPT_VERSIONS.encode(&row), row);
+            let found = match version.item {
+                KeptItem::File(file) => self.kept(file, KeptAs::version(bucket, key, created, version.is_null))?,
+                KeptItem::Marker { .. } => None,
+            };
+            if self.add(found)? {
+                self.position.row = encoded;
+            }
+        }
+        Ok(())
+    }
+
+    fn parts(&mut self) -> Result<(), StateError> {
+        let Some(keys) = self.keys()? else { return Ok(()) };
+        let mut rows = self.scan(MULTIPARTS, (keys.bucket(), keys.names.prefix.clone(), MultipartId(0)));
+        while let Some((row, _)) = self.next(&mut rows)?.filter(|((bucket, key, _), _)| keys.has(*bucket, key)) {
+            let (bucket, key, upload) = &row;
+            let done = self.position.part.filter(|(of, _)| of == upload);
+            let mut parts = PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(done).scan();
+            while let Some((part, file)) = self.next(&mut parts)? {
+                if self.add(self.kept(file, KeptAs::part(*bucket, key.clone(), part))?)? {
+                    self.position.part = Some(part);
+                }
+            }
+            if !self.is_full && self.add(None)? {
+                self.position.row = MULTIPARTS.encode(&row);
+            }
+        }
+        Ok(())
+    }
+
+    fn held_files(&mut self) -> Result<(), StateError> {
+        let mut rows = self.scan(CLAIMS, InodeId(0));
+        while let Some((inode, _)) = self.next(&mut rows)? {
+            if self.add(self.visible(self.read(self.current(inode)?)?)?)? {
+                self.position.row = CLAIMS.encode(&inode);
+            }
+        }
+        Ok(())
+    }
+
+    /// Purged items are left out. They are gone within a minute.
+    fn trash(&mut self) -> Result<(), StateError> {
+        let (mut rows, names) = (self.scan(REMOVED, (self.names.prefix.clone(), Reverse(u64::MAX))), self.names);
+        while let Some((row, at)) = self.next(&mut rows)?.filter(|((name, _), _)| names.has(name)) {
+            let key = TrashKey { retention: Retention::Grace, at, number: row.1.0 };
+            let item = TRASH.referred(self.view, key)?;
+            if self.requester.sees(self.view, &item)? && self.add(self.read(self.of_item(key, item.item)?)?)? {
+                self.position.row = REMOVED.encode(&row);
+            }
+        }
+        Ok(())
+    }
+
+    fn displaced(&mut self) -> Result<(), StateError> {
+        let first = TrashKey { retention: Retention::Brief, at: ClusterTime(0), number: 0 };
+        let (mut rows, mut seen) = (self.scan(TRASH, first), BTreeSet::new());
+        while let Some((key, item)) = self.next(&mut rows)?.filter(|(key, _)| key.retention == Retention::Brief) {
+            let id = self.of_item(key, item.item)?.filter(|id| seen.insert(*id));
+            if self.add(self.visible(self.read(id)?)?)? {
+                self.position.row = TRASH.encode(&key);
+            }
+        }
+        Ok(())
+    }
+
+    fn uploads(&mut self) -> Result<(), StateError> {
+        let first = (self.names.prefix.clone(), Reverse(BlobNumber(u64::MAX)));
+        let (mut rows, names) = (self.scan(OPEN_UPLOADS, first), self.names);
+        while let Some((row, ())) = self.next(&mut rows)?.filter(|((name, _), _)| names.has(name)) {
+            if self.add(self.read(Some(KeeperId::Upload(row.1.0)))?)? {
+                self.position.row = OPEN_UPLOADS.encode(&row);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the keys in buckets that can have the names, or `None` if there are none.
+    fn keys(&self) -> Result<Option<SelectedKeys>, StateError> {
+        let KeeperNames { prefix, is_whole } = self.names;
+        let Some(slash) = prefix.iter().position(|byte| *byte == b'/') else {
+            return Ok((!is_whole).then(|| SelectedKeys { only: None, names: KeeperNames::default() }));
+        };
+        let Some(bucket) = path::directory_in(self.view, InodeId::ROOT, &prefix[..slash])? else { return Ok(None) };
+        let names = KeeperNames { prefix: prefix[slash + 1..].into(), is_whole: *is_whole };
+        Ok(BUCKETS.contains(self.view, bucket)?.then_some(SelectedKeys { only: Some(bucket), names }))
+    }
+
+    fn scan<K: Key, V: Record>(&self, table: Table<K, V>, first: K) -> RowScan<K, V> {
+        table.range(first..).after(Some(&self.position.row)).scan()
+    }
+
+    fn next<K: Key, V: Record>(&self, rows: &mut RowScan<K, V>) -> Result<Option<(K, V)>, StateError> {
+        if self.is_full { Ok(None) } else { rows.next(self.view) }
+    }
+
+    fn read(&self, id: Option<KeeperId>) -> Result<Option<FoundKeeper>, StateError> {
+        id.map_or(Ok(None), |id| FoundKeeper::read(self.view, &self.grace, id))
+    }
+
+    /// Drops a keeper that the caller may not list, so that its row counts as read. The key of that row must have no name.
+    fn visible(&self, found: Option<FoundKeeper>) -> Result<Option<FoundKeeper>, StateError> {
+        let Some(found) = found else { return Ok(None) };
+        Ok(found.rights(self.view, self.requester)?.has(Right::List).then_some(found))
+    }
+
+    /// Reads an older version or a part. The row of its bucket says what it is, also where the index lacks it.
+    fn kept(&self, file: InodeId, kept: KeptAs) -> Result<Option<FoundKeeper>, StateError> {
+        Ok(self.read(self.current(file)?)?.map(|found| FoundKeeper { role: kept.role, kept: Some(kept), ..found }))
+    }
+
+    fn current(&self, inode: InodeId) -> Result<Option<KeeperId>, StateError> {
+        let file = inodes::get(self.view, inode)?;
+        Ok(file.and_then(|file| Some(KeeperId::Version(inode, file.version()?.created))))
+    }
+
+    /// Returns the keeper that goes with an item of the trash.
+    fn of_item(&self, key: TrashKey, item: TrashItem) -> Result<Option<KeeperId>, StateError> {
+        Ok(match item {
+            TrashItem::Entry(target) => inodes::get(self.view, target.inode())?
+                .filter(|file| file.place == InodePlace::Trash(key))
+                .and_then(|file| Some(KeeperId::Version(target.inode(), file.version()?.created))),
+            TrashItem::Version(id) => Some(KeeperId::Version(id.inode, id.created)),
+            TrashItem::Change(id) => {
+                let change = CHANGES.referred(self.view, id)?;
+                (!change.ranges.is_empty()).then_some(KeeperId::Displaced(id.inode, change.version))
+            }
+        })
+    }
+
+    /// Counts a row, and lists its keeper if that is selected. Returns true if the position may move past the row.
+    fn add(&mut self, found: Option<FoundKeeper>) -> Result<bool, StateError> {
+        let mut listed = None;
+        if let Some(found) = found.filter(|found| found.role.kind() == self.kind) {
+            let rights = found.rights(self.view, self.requester)?;
+            if !rights.has(Right::List) {
+                return Ok(false);
+            }
+            let name = found.name(self.view)?;
+            if self.names.has(name.as_bytes()) {
+                let (blob, is_displaced) = (blobs::whole(&found), matches!(found.id, KeeperId::Displaced(..)));
+                let totals = found.record.version().filter(|_| !is_displaced).map(|version| version.totals());
+                listed = Some(ListedKeeper {
+                    copies: found.record.copies(),
+                    stored_bytes: totals.map(|totals| totals.stored_bytes).or(blob.map(|blob| blob.size)),
+                    blob,
+                    may_read: rights.has(Right::Read) && is_open_to(&found, self.requester),
+                    is_given_up: found.is_given_up(self.view)?,
+                    keeper: Keeper { name, role: found.role, id: found.id },
+                });
+            }
+        }
+        self.is_full = !self.room.take(listed.as_ref().map_or(0, |listed| listed.keeper.name.as_bytes().len()));
+        self.keepers.extend(listed.filter(|_| !self.is_full));
+        Ok(!self.is_full)
+    }
+}
+
+/// Returns false for the open upload of another user, unless `requester` is an administrator.
+pub fn is_open_to(keeper: &FoundKeeper, requester: &Requester) -> bool {
+    match &keeper.record {
+        KeeperRecord::Upload(upload, _) => requester.is_privileged || upload.user == requester.user,
+        KeeperRecord::Current(..) | KeeperRecord::Old(..) => true,
+    }
+}
+
+/// The rows of buckets that a listing reads.
+struct SelectedKeys {
+    /// The bucket; absent for all.
+    only: Option<InodeId>,
+    /// The keys in it.
+    names: KeeperNames,
+}
+
+impl SelectedKeys {
+    fn bucket(&self) -> InodeId {
+        self.only.unwrap_or(InodeId(0))
+    }
+
+    fn has(&self, bucket: InodeId, key: &NameBytes) -> bool {
+        self.only.is_none_or(|only| only == bucket) && self.names.has(key)
+    }
+}

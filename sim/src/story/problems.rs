@@ -57,7 +57,7 @@ async fn copies_on_one_host(stage: &Stage<'_>) {
 async fn full_metadata(stage: &Stage<'_>) {
     let refused = Problem::UploadsRefused(Refusal::MetadataFull);
     stage.inject(FullDisk, Follower).await;
-    observe(stage, 5).await;
+    observe(stage, 7).await;
     let warns =
         |status: &ClusterSummary| status.has(ProblemKind::MetadataDisksFull) && !status.problems.contains(&refused);
     stage.expect_status("one disk is nearly full", warns).await;

@@ -84,7 +84,14 @@ impl Defect {
 
     /// Returns how long the defect may last before the leader is asked.
     fn patience(self) -> Duration {
-        if let Defect::BackupBehind { interval, .. } = self { 2 * interval + BACKUP_LATE } else { ASK_INTERVAL }
+        match self {
+            Defect::BackupBehind { interval, .. } => 2 * interval + BACKUP_LATE,
+            // A member looks at its disk every ten seconds, and the leader asks as often. The leader may change meanwhile.
+            Defect::FullMetadataDisk { .. } => 4 * ASK_INTERVAL,
+            Defect::NoIntactCopy(_) | Defect::StuckLog { .. } | Defect::OnOneHost(_) | Defect::FullStorageDisk(_) => {
+                ASK_INTERVAL
+            }
+        }
     }
 }
 

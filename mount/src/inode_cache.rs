@@ -97,7 +97,7 @@ mod tests {
     use super::*;
     use crate::inode::LiveInodes;
     use crate::limit::INODE_OVERHEAD_BYTES;
-    use crate::state::{InodeState, StoredEntry};
+    use crate::state::{InodeState, Life};
     use dfs_core::time::FileTime;
     use tokio::time::Instant;
 
@@ -105,7 +105,7 @@ mod tests {
     fn only_idle_inodes_are_dropped_and_the_oldest_first() {
         let (live, mut cache) = (LiveInodes::new(InodeId(1)), InodeCache::new(8 * INODE_OVERHEAD_BYTES));
         let directory =
-            |id| live.create(InodeState::new(InodeId(id), StoredEntry::Directory, FileTime(1).into(), Instant::now()));
+            |id| live.create(InodeState::new(InodeId(id), Life::Directory, FileTime(1).into(), Instant::now()));
         let (open, removed) = (directory(2), directory(3));
         removed.state.lock().handle_unlinked(Instant::now());
         for inode in [directory(1), Arc::clone(&open), removed, directory(4)] {

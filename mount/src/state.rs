@@ -2,17 +2,18 @@
 
 mod copy;
 mod draft;
+mod life;
 mod plan;
 mod write_back;
 
 pub use write_back::StoreProgress;
 
 pub use copy::CopiedRange;
-pub use draft::Draft;
+pub use life::{Draft, DraftBase, DraftOrigin, Life, Naming, NewFile};
 
 use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::CACHE_TIME;
-use dfs_client::{FileInfo, FilePath, FileSnapshot, InodeId, Rights, SessionId};
+use dfs_client::{FileInfo, FileSnapshot, InodeId, Rights, SessionId};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
 use std::fs::File;
@@ -20,27 +21,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 use write_back::{Losses, StoreSchedule};
-
-/// The committed state of an inode.
-#[derive(Debug)]
-pub enum StoredEntry {
-    Directory,
-    File(Arc<FileSnapshot>),
-    NewFile(NewFile),
-}
-
-/// A file that was created here and is not stored yet.
-#[derive(Debug)]
-pub struct NewFile {
-    /// Absent if it has no name. It is then stored only to free memory, or to be linked.
-    pub path: Option<FilePath>,
-    /// True if it was created with `O_EXCL`.
-    pub is_exclusive: bool,
-    /// True if its creator has opened it for reading.
-    pub is_readable: bool,
-    /// False if the cluster has refused its id.
-    pub is_reserved: bool,
-}
 
 /// Changes that are not stored yet.
 #[derive(Debug, Default)]
@@ -85,7 +65,9 @@ pub enum Validity {
 pub struct InodeState {
     /// The inode in the cluster. It changes if a new file does not get its reserved id, and when a [`Draft`] is stored.
     pub id: InodeId,
-    pub stored: StoredEntry,
+    /// False if the cluster has refused the id of this new file.
+    is_id_reserved: bool,
+    pub life: Life,
     /// The stored attributes.
     pub attributes: FileAttributes,
     pub extended: ExtendedAttributes,
@@ -96,13 +78,12 @@ pub struct InodeState {
     pub touched: Option<FileTime>,
     /// What stat(2) shows as the number of links.
     pub links: u32,
-    /// The directory that contains this directory, or in which this new file was created.
+    /// The directory that contains this directory, or in which this new file or draft was created.
     pub parent: InodeId,
     /// The rights of the mount's user, as last reported. Empty if none were reported yet.
     pub rights: Rights,
     /// True if it is in a bucket with versioning, as last reported.
     pub is_sealed: bool,
-    pub draft: Option<Draft>,
     /// True if the cluster did not have the inode at the last request.
     pub is_gone: bool,
     pub handles: u32,
@@ -136,10 +117,11 @@ pub struct InodeState {
 }
 
 impl InodeState {
-    pub fn new(id: InodeId, stored: StoredEntry, attributes: FileAttributes, now: Instant) -> InodeState {
+    pub fn new(id: InodeId, life: Life, attributes: FileAttributes, now: Instant) -> InodeState {
         InodeState {
             id,
-            stored,
+            is_id_reserved: true,
+            life,
             attributes,
             extended: ExtendedAttributes::default(),
             pending: PendingChanges::default(),
@@ -149,7 +131,6 @@ impl InodeState {
             parent: id,
             rights: Rights::NONE,
             is_sealed: false,
-            draft: None,
             is_gone: false,
             handles: 0,
             writers: 0,
@@ -171,53 +152,29 @@ impl InodeState {
 
     /// Returns the state of what a request from the time `asked` has found.
     pub fn found(entry: &ListEntry, asked: Instant) -> InodeState {
-        let (stored, attributes) = match entry {
-            ListEntry::File(info) => (StoredEntry::File(FileSnapshot::new(info.clone())), info.attributes),
-            ListEntry::Directory(info) => (StoredEntry::Directory, info.attributes),
+        let (life, attributes) = match entry {
+            ListEntry::File(info) => (Life::Stored(FileSnapshot::new(info.clone())), info.attributes),
+            ListEntry::Directory(info) => (Life::Directory, info.attributes),
         };
         let mut state = InodeState {
             touched: None,
             is_cache_known: false,
-            ..InodeState::new(entry.inode(), stored, attributes, asked)
+            ..InodeState::new(entry.inode(), life, attributes, asked)
         };
         state.handle_found(Some(entry), asked);
         state
     }
 
     pub fn is_directory(&self) -> bool {
-        matches!(self.stored, StoredEntry::Directory)
-    }
-
-    pub fn is_new(&self) -> bool {
-        matches!(self.stored, StoredEntry::NewFile(_))
-    }
-
-    /// Returns true if the cluster does not have this file under its name yet.
-    pub fn is_local(&self) -> bool {
-        self.is_new() || self.is_unpublished()
-    }
-
-    pub fn is_exclusive(&self) -> bool {
-        matches!(self.stored, StoredEntry::NewFile(NewFile { is_exclusive: true, .. })) || self.publishes_exclusively()
-    }
-
-    /// Returns true if the file has no name, and is not stored yet.
-    pub fn is_nameless(&self) -> bool {
-        let is_nameless = matches!(self.stored, StoredEntry::NewFile(NewFile { path: None, .. }));
-        self.draft.as_ref().map_or(is_nameless, |draft| draft.path.is_none())
-    }
-
-    /// Returns the name that the first commit gives to the file.
-    pub fn new_path(&self) -> Option<&FilePath> {
-        if let StoredEntry::NewFile(new) = &self.stored { new.path.as_ref() } else { None }
+        matches!(self.life, Life::Directory)
     }
 
     pub fn file(&self) -> Option<&Arc<FileSnapshot>> {
-        if let StoredEntry::File(file) = &self.stored { Some(file) } else { None }
+        self.life.content()
     }
 
     pub fn has_changes(&self) -> bool {
-        self.is_local() || self.has_new_bytes()
+        self.life.is_local() || self.has_new_bytes()
     }
 
     fn has_new_bytes(&self) -> bool {
@@ -281,7 +238,7 @@ impl InodeState {
     /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
     pub fn is_confirmed(&self, now: Instant) -> bool {
         let is_recent = self.confirmed.is_some_and(|asked| now < asked + CACHE_TIME);
-        self.is_local() || is_recent && self.confirmed > self.doubted_until
+        self.life.is_local() || is_recent && self.confirmed > self.doubted_until
     }
 
     /// Makes `open` ask the cluster, until a lookup after this time.
@@ -305,9 +262,13 @@ impl InodeState {
     /// Handles what a request from the time `asked` has found of this inode. Any other revision replaces the known one, also
     /// an older one after a recovery of the cluster.
     pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked: Instant) -> Validity {
-        // A commit that was reported as failed may have stored a file that is nameless here.
-        let is_local = self.new_path().is_some() || self.is_unpublished();
-        if asked < self.known_since || is_local || self.is_nameless() && entry.is_none() {
+        let is_about_this_file = match self.life.naming() {
+            Naming::Cluster => true,
+            Naming::Pending(_) => false,
+            // A commit that was reported as failed may have stored it.
+            Naming::Absent => entry.is_some(),
+        };
+        if asked < self.known_since || !is_about_this_file {
             self.doubt_until(asked);
             return Validity::Undecided;
         }
@@ -334,7 +295,7 @@ impl InodeState {
 
     /// Takes over what a reply allows. A directory never leaves a bucket with versioning.
     pub fn handle_rules(&mut self, found: &FoundEntry) {
-        let stays_sealed = self.is_sealed && (self.is_directory() || self.draft.is_some());
+        let stays_sealed = self.is_sealed && (self.is_directory() || self.life.is_versioned());
         (self.rights, self.is_sealed) = (found.rights, found.is_sealed || stays_sealed);
     }
 
@@ -389,7 +350,7 @@ impl InodeState {
 
     /// Sets the stored content, which the kernel has not cached.
     pub fn set_content(&mut self, content: Arc<FileSnapshot>) {
-        self.stored = StoredEntry::File(content);
+        self.life.handle_content(content);
         self.generation += 1;
     }
 
@@ -400,16 +361,13 @@ impl InodeState {
             .file()
             .is_some_and(|known| known.info.revision() == info.revision() && layout(&known.info) != layout(&info))
         {
-            self.stored = StoredEntry::File(FileSnapshot::new(info));
+            self.life.handle_content(FileSnapshot::new(info));
         }
     }
 
     /// Handles the removal of a name by this mount, whose reply does not describe the inode.
     pub fn handle_unlinked(&mut self, now: Instant) {
-        if let StoredEntry::NewFile(new) = &mut self.stored {
-            new.path = None;
-        }
-        self.draft.iter_mut().for_each(|draft| draft.path = None);
+        self.life.handle_unlinked();
         self.removals += u64::from(self.is_directory());
         self.links = if self.is_directory() { 0 } else { self.links.saturating_sub(1) };
         self.expire(now);
@@ -452,13 +410,14 @@ impl InodeState {
     }
 
     fn modify(&mut self, now: FileTime) {
+        self.life.handle_change();
         self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
     }
 
     /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
     /// has at their commit, so they cannot share one with changes at offsets.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let is_shared = !self.is_exclusive() && !self.pending.replaces && !self.is_nameless() && self.draft.is_none();
+        let is_shared = self.life.is_shared() && !self.pending.replaces;
         self.is_frozen() || is_shared && self.has_new_bytes() && self.pending.has_offsets == is_append
     }
 
@@ -487,8 +446,8 @@ impl InodeState {
 
     /// Frees the memory of the list of extents. The next read requests it again.
     pub fn forget_extents(&mut self) {
-        if let StoredEntry::File(file) = &mut self.stored {
-            *file = FileSnapshot::new(file.info.clone());
+        if let Some(file) = self.file() {
+            self.life.handle_content(FileSnapshot::new(file.info.clone()));
         }
     }
 }

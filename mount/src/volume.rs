@@ -35,7 +35,7 @@ use crate::limit::{
 };
 use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
-use crate::state::InodeState;
+use crate::state::{InodeState, Naming};
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
@@ -173,7 +173,7 @@ impl Volume {
 
     pub fn status(&self) -> MountStatus {
         let mut changed = self.changed_files();
-        changed.retain(|inode| !inode.state.lock().is_nameless());
+        changed.retain(|inode| inode.state.lock().life.naming() != Naming::Absent);
         let first = changed.first().map(|inode| inode.describe());
         MountStatus {
             process: std::process::id(),

@@ -1,8 +1,8 @@
 //! Decides which commit stores the pending changes of a file, and what its result or refusal means.
 
-use super::{InodeState, NewFile, PendingChanges, StoredEntry};
+use super::{Draft, InodeState, Life, Naming, NewFile, PendingChanges};
 use crate::limit::STREAM_BYTES_MIN;
-use dfs_client::FileInfo;
+use dfs_client::{FileInfo, FilePath, FileSnapshot};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
     AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode,
@@ -13,29 +13,38 @@ use std::ops::Range;
 use tokio::time::Instant;
 
 impl InodeState {
+    /// Returns true if a store has something to commit. A staged draft has nothing until it changes or is published.
+    pub fn needs_commit(&self) -> bool {
+        self.life.is_local() && self.file().is_none() || self.has_new_bytes() || self.published_draft().is_some()
+    }
+
+    /// Returns the name that the next commit gives to the file.
+    pub fn committed_path(&self) -> Option<&FilePath> {
+        if let Life::New(new) = &self.life { Some(&new.path) } else { self.published_draft().map(|draft| &draft.path) }
+    }
+
     /// Returns the commit that stores the pending changes.
     pub fn plan_commit(&self) -> Commit<()> {
         let (size, ranges) = (self.size(), self.pending.dirty.edited(self.base_size()));
         let base = self.base().map(|base| base.info.revision());
         let whole = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
-        let is_reserved = matches!(self.stored, StoredEntry::NewFile(NewFile { is_reserved: true, .. }));
-        let new = NewInode { id: is_reserved.then_some(self.id), ..self.shown_attributes().into() };
-        if let Some(commit) = self.plan_draft(new, &whole) {
-            return commit;
-        }
-        match (self.file(), self.new_path()) {
-            (Some(file), _) => self.plan_edit(&file.info, whole),
-            (None, Some(path)) => {
-                Commit { target: CommitTarget::Path(path.clone(), new), expect: Expect::Absent, ..whole }
+        let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
+        let new = NewInode { id, ..self.shown_attributes().into() };
+        let created = match &self.life {
+            Life::New(NewFile { path, .. }) => {
+                Some(Commit { target: CommitTarget::Path(path.clone(), new), expect: Expect::Absent, ..whole.clone() })
             }
-            (None, None) => Commit { target: CommitTarget::Nameless(self.parent, new), ..whole },
-        }
+            Life::Nameless => Some(Commit { target: CommitTarget::Nameless(self.parent, new), ..whole.clone() }),
+            Life::Draft(Draft { base, .. }) | Life::Abandoned(base) => self.plan_draft(base, new, &whole),
+            Life::Directory | Life::Stored(_) | Life::Published(..) => None,
+        };
+        created.unwrap_or_else(|| self.plan_edit(whole))
     }
 
     /// Returns the commit that gives the content of `whole` to the stored file.
-    fn plan_edit(&self, file: &FileInfo, whole: Commit<()>) -> Commit<()> {
+    fn plan_edit(&self, whole: Commit<()>) -> Commit<()> {
         let edit = Commit { attributes: self.pending.attributes, ..whole };
-        let expect = Expect::Revision(file.revision());
+        let expect = self.file().map_or(Expect::Any, |file| Expect::Revision(file.info.revision()));
         if self.pending.replaces {
             edit
         } else if !self.pending.has_offsets {
@@ -53,18 +62,17 @@ impl InodeState {
     pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
         let run = self.pending.dirty.run().filter(|run| run.end == offset && offset - run.start >= STREAM_BYTES_MIN)?;
         let is_new_data = run.start >= self.base_size() || Some(run.start) == self.stream_end;
-        (is_new_data && !self.is_nameless() && self.store_error().is_none()).then_some(run)
+        (is_new_data && self.life.naming() != Naming::Absent && self.store_error().is_none()).then_some(run)
     }
 
     /// Returns what uploads for this file are meant for.
     pub fn upload_target(&self) -> UploadTarget {
-        if let Some(draft) = &self.draft {
-            return draft.upload_target();
-        }
-        match &self.stored {
-            StoredEntry::NewFile(NewFile { path: Some(path), .. }) => UploadTarget::Replace(path.clone()),
-            StoredEntry::NewFile(_) => UploadTarget::Nameless(self.parent),
-            StoredEntry::File(_) | StoredEntry::Directory => UploadTarget::Inode(self.id),
+        match &self.life {
+            Life::New(NewFile { path, .. }) | Life::Draft(Draft { path, .. }) | Life::Published(path, _) => {
+                UploadTarget::Replace(path.clone())
+            }
+            Life::Nameless | Life::Abandoned(_) => UploadTarget::Nameless(self.parent),
+            Life::Directory | Life::Stored(_) => UploadTarget::Inode(self.id),
         }
     }
 
@@ -75,8 +83,9 @@ impl InodeState {
         let generation = self.generation + u64::from(!is_expected);
         self.stream_end = self.pending.dirty.run().filter(|_| self.pending.dirty.is_streamed()).map(|run| run.end);
         let session = self.pending.session;
-        self.handle_draft_stored();
-        self.rebase(file);
+        self.id = file.inode;
+        self.take_attributes(&file);
+        self.life.handle_commit(FileSnapshot::new(file), self.pending.publishes);
         (self.pending, self.generation, self.touched) = (PendingChanges::default(), generation, None);
         // A staged draft still depends on its locks.
         self.depend_on(session);
@@ -89,7 +98,7 @@ impl InodeState {
     /// If another client has created the name of a new file first, this redirects the inode to the file of that client. It fails
     /// where `open` would have failed. Files without an owner belong to `default_owner`.
     pub fn handle_conflict(&mut self, found: FileInfo, default_owner: FileOwner) -> Result<(), Errno> {
-        if let StoredEntry::NewFile(new) = &self.stored {
+        if let Life::New(new) = &self.life {
             if new.is_exclusive || found.attributes.file_type != FileType::Regular {
                 return Err(Errno::EXIST);
             }
@@ -111,8 +120,6 @@ impl InodeState {
 
     /// Handles a refusal of the id of a new file. The cluster then chooses one.
     pub fn handle_not_reserved(&mut self) {
-        if let StoredEntry::NewFile(new) = &mut self.stored {
-            new.is_reserved = false;
-        }
+        self.is_id_reserved = false;
     }
 }

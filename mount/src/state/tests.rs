@@ -1,7 +1,7 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
 use crate::limit::STREAM_BYTES_MIN;
-use dfs_client::{ChunkSize, FileName, Revision};
+use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
 use dfs_core::wire::metadata::{CommitTarget, Committed, DirectoryInfo, Expect, FileOwner};
@@ -45,8 +45,8 @@ pub(super) fn known() -> (InodeState, Instant) {
 }
 
 pub(super) fn created(is_exclusive: bool) -> InodeState {
-    let path = Some(FilePath::in_directory(InodeId::ROOT, name()));
-    let new = StoredEntry::NewFile(NewFile { path, is_exclusive, is_readable: false, is_reserved: true });
+    let path = FilePath::in_directory(InodeId::ROOT, name());
+    let new = Life::New(NewFile { path, is_exclusive, is_readable: false });
     InodeState::new(InodeId(9), new, FileAttributes { owner: Some(USER), ..FileTime(1).into() }, Instant::now())
 }
 
@@ -197,4 +197,29 @@ fn extending_a_file_never_cuts_off_what_others_have_written() {
     state.handle_conflict(info(11, 150), USER).unwrap();
     let commit = state.plan_commit();
     assert_eq!((commit.size, commit.ranges), (150, Vec::new()));
+}
+
+#[test]
+fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
+    let (mut state, now) = known();
+    state.writers = 1;
+    state.open_version(FilePath::in_directory(InodeId::ROOT, name()));
+    assert!(!state.has_changes());
+    let store = |state: &mut InodeState, publishes| {
+        state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
+        state.pending.publishes = publishes;
+        let target = state.plan_commit().target;
+        state.handle_stored(Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None }, now);
+        target
+    };
+    assert!(matches!(store(&mut state, false), CommitTarget::Nameless(..)));
+    assert!(matches!(store(&mut state, false), CommitTarget::Inode(_)));
+    assert!(state.has_changes() && !state.needs_commit());
+    assert!(matches!(store(&mut state, true), CommitTarget::Path(..)));
+    assert!(matches!(state.life, Life::Published(..)));
+    state.handle_unlinked(now);
+    assert!(matches!(store(&mut state, true), CommitTarget::Nameless(..)));
+    state.writers = 0;
+    state.end_unused_draft(now);
+    assert!(matches!(state.life, Life::Stored(_)));
 }

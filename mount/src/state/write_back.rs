@@ -1,6 +1,6 @@
 //! Decides when pending changes are stored although no program asks for it, and what becomes of them if a store fails.
 
-use super::{InodeState, PendingChanges};
+use super::{Draft, DraftBase, InodeState, Life, Naming, PendingChanges};
 use crate::error::StoreError;
 use crate::limit::{FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT};
 use dfs_client::{CommitTries, StagedUpload};
@@ -45,7 +45,7 @@ impl InodeState {
     /// Returns true if the pending changes must be stored now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Nobody else can see a nameless file.
-        if !self.has_changes() || self.is_nameless() || self.withholds_truncation() {
+        if !self.has_changes() || self.life.naming() == Naming::Absent || self.withholds_truncation() {
             return false;
         }
         if self.is_open_draft() && self.store_error().is_none() {
@@ -106,7 +106,7 @@ impl InodeState {
         (self.losses.count, self.losses.error) = (self.losses.count + 1, cause.into());
         let is_final = self.writers == 0 || matches!(cause, StoreError::Final(_));
         // A draft would become a version that lacks bytes.
-        if self.new_path().is_some() && is_final || self.draft.is_some() {
+        if matches!(self.life, Life::New(_)) && is_final || self.life.is_versioned() {
             self.losses.includes_name = true;
             self.handle_unlinked(now);
             self.end_unused_draft(now);
@@ -116,6 +116,9 @@ impl InodeState {
     /// Drops changes that no program relies on.
     pub fn discard_changes(&mut self, now: Instant) {
         (self.pending, self.touched) = (PendingChanges::default(), None);
+        if let Life::Draft(Draft { path, base: DraftBase::Version(version), .. }) = &self.life {
+            self.life = Life::Published(path.clone(), version.clone());
+        }
         self.generation += 1;
         self.expire(now);
     }
@@ -123,7 +126,7 @@ impl InodeState {
     /// Fails if changes were lost more than `known` times. Also fails if a new file has lost its name that way, because no later
     /// write can reach that name.
     pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
-        let is_lost = self.losses.count != known || self.losses.includes_name && self.is_nameless();
+        let is_lost = self.losses.count != known || self.losses.includes_name && self.life.naming() == Naming::Absent;
         if is_lost { Err(self.losses.error) } else { Ok(()) }
     }
 

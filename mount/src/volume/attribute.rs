@@ -5,7 +5,7 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
-use crate::state::Validity;
+use crate::state::{Life, Naming, Validity};
 use dfs_client::{FileTarget, Right, SessionId};
 use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileType};
 use rustix::io::Errno;
@@ -43,7 +43,7 @@ impl Volume {
             accessed: attributes.accessed.unwrap_or(attributes.modified),
             changed: state.shown_changed(),
             mode: shown_mode.map_or(mode, u32::from) as u16,
-            links: state.links.max(state.is_unpublished().into()),
+            links: state.links.max(matches!(state.life, Life::Draft(_)).into()),
             device,
             valid: if may_change { Duration::ZERO } else { CACHE_TIME },
             owner: attributes.owner.unwrap_or(self.owner),
@@ -105,7 +105,7 @@ impl Volume {
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
         let mut lock = inode.lock().await;
-        if inode.state.lock().is_local() {
+        if inode.state.lock().life.is_local() {
             lock = self.store_early(inode, lock).await?;
         }
         let exists = inode.state.lock().extended.0.contains_key(&change.name);
@@ -126,7 +126,7 @@ impl Volume {
         let id = {
             let mut state = inode.state.lock();
             let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::NOSPC)?;
-            if state.is_nameless() || state.is_directory() && state.links == 0 {
+            if state.life.naming() == Naming::Absent || state.is_directory() && state.links == 0 {
                 (state.attributes, state.extended) = (change.apply(state.attributes), changed);
                 return Ok(());
             }

@@ -5,7 +5,7 @@ use crate::error::StoreError;
 use crate::inode::Inode;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::StoreProgress;
+use crate::state::{Draft, DraftOrigin, Life, NewFile, StoreProgress};
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Commit, EditedRange, ListEntry};
@@ -37,10 +37,7 @@ impl From<StoreError> for CommitError {
 impl Volume {
     /// Commits the pending changes.
     pub(super) async fn commit(&self, inode: &Inode, progress: &mut StoreProgress) -> Result<(), StoreError> {
-        let path = {
-            let state = inode.state.lock();
-            state.new_path().or(state.published_path()).cloned()
-        };
+        let path = inode.state.lock().committed_path().cloned();
         let touched = inode.state.lock().touched;
         let session = inode.state.lock().pending.session;
         let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
@@ -85,7 +82,7 @@ impl PendingCommit<'_> {
 
     /// Applies the pending changes to the file that the commit would meet now.
     async fn catch_up(&self) -> Result<(), StoreError> {
-        let path = self.inode.state.lock().new_path().cloned();
+        let path = self.inode.state.lock().committed_path().cloned();
         let is_new = path.is_some();
         let target = path.map_or(FileTarget::Inode(self.inode.state.lock().id), FileTarget::Path);
         let applied = match self.volume.client.tree().find(target).await? {
@@ -127,7 +124,12 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
-        if self.inode.state.lock().is_exclusive() {
+        let is_exclusive = matches!(
+            self.inode.state.lock().life,
+            Life::New(NewFile { is_exclusive: true, .. })
+                | Life::Draft(Draft { origin: DraftOrigin::CreatedExclusively, .. })
+        );
+        if is_exclusive && self.inode.state.lock().committed_path().is_some() {
             return Err(StoreError::Final(Errno::EXIST).into());
         }
         Ok(self.catch_up().await?)

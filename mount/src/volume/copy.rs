@@ -33,7 +33,7 @@ impl Volume {
         let available = source.inode.state.lock().size().saturating_sub(span.offset);
         let length = span.length.min(available).min(COPIED_BYTES_MAX.into());
         // A copy is an edit of its target, and a draft must become one version.
-        if length < SHARED_BYTES_MIN || target.inode.state.lock().draft.is_some() {
+        if length < SHARED_BYTES_MIN || target.inode.state.lock().life.is_versioned() {
             return Err(CANNOT_SHARE);
         }
         let to = FileSpan { offset, length };

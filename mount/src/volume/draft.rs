@@ -1,10 +1,11 @@
-//! Opens, closes and unlinks files in a bucket with versioning. [`Draft`](crate::state::Draft) says how they are stored.
+//! Opens, closes and unlinks files in a bucket with versioning. [`Life`] has their states.
 
 use super::{OpenFile, Volume};
 use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
+use crate::state::{Draft, DraftOrigin, Life};
 use dfs_client::{ClientError, Tree};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
@@ -23,15 +24,16 @@ impl Volume {
         let name = self.live.names.lock().of(inode.id).next().cloned();
         let is_locked = self.claims.table.lock().of_file(inode.state.lock().id).next().is_some();
         let mut state = inode.state.lock();
-        if !state.is_unpublished() {
+        if !matches!(state.life, Life::Draft(_)) {
             if !truncates {
                 return Err(Errno::PERM);
             } else if is_locked {
                 // The locks would stay with the old version.
                 return Err(Errno::BUSY);
             }
-            let known = state.draft.as_ref().and_then(|draft| draft.path.clone());
-            state.begin_draft(known.map_or_else(|| name.ok_or(Errno::STALE)?.path(), Ok)?);
+            if !matches!(state.life, Life::Published(..)) {
+                state.open_version(name.ok_or(Errno::STALE)?.path()?);
+            }
         }
         Ok(truncates.then_some(lock))
     }
@@ -39,12 +41,9 @@ impl Volume {
     /// Returns true if this is a draft, and the process that has opened it can still write to it. A shell closes a duplicate
     /// before the first write of `>`, and each of its children closes one too.
     pub(super) async fn has_further_descriptor(&self, file: &OpenFile) -> bool {
-        let (name, processes) = {
-            let state = file.inode.state.lock();
-            let path = state.draft.as_ref().and_then(|draft| draft.path.as_ref()).filter(|_| state.is_unpublished());
-            (path.map(|path| path.name.clone()), self.processes.get().cloned())
-        };
-        let (Some(name), Some(processes)) = (name, processes) else { return false };
+        let name =
+            if let Life::Draft(draft) = &file.inode.state.lock().life { Some(draft.path.name.clone()) } else { None };
+        let (Some(name), Some(processes)) = (name, self.processes.get().cloned()) else { return false };
         let (opener, number) = (file.opener, file.inode.number());
         // `/proc` can wait for a process that itself waits for this request.
         let check = self.world.scope.blocking(move || processes.can_write(opener, number, name.as_bytes()));
@@ -58,7 +57,7 @@ impl Volume {
         name: EntryName,
         tree: &Tree,
     ) -> Result<(), Errno> {
-        if inode.state.lock().draft.as_ref().is_some_and(|draft| draft.is_listed) {
+        if matches!(inode.state.lock().life, Life::Draft(Draft { origin: DraftOrigin::Changed, .. })) {
             match tree.delete(name.path()?, None).await {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(stale_errno(error)),

@@ -6,7 +6,7 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{Draft, InodeState, NewFile, StoredEntry, Validity};
+use crate::state::{Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
 use dfs_client::{InodeId, Right, Rights};
 use dfs_core::wire::metadata::{FileAttributes, FileType};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
@@ -134,11 +134,15 @@ impl Volume {
         if is_sealed && attributes.file_type != FileType::Regular {
             return Err(Errno::PERM);
         }
-        let draft = is_sealed.then(|| Draft::of_new_file(path.clone(), is_exclusive));
-        let new = NewFile { path: (!is_sealed).then_some(path), is_exclusive, is_readable, is_reserved: true };
+        let life = if is_sealed {
+            let origin = if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
+            Life::Draft(Draft { path, origin, base: DraftBase::Empty })
+        } else {
+            Life::New(NewFile { path, is_exclusive, is_readable })
+        };
         let (id, now) = (self.reserve_id().await?, Instant::now());
-        let mut state = InodeState::new(id, StoredEntry::NewFile(new), attributes, now);
-        (state.parent, state.is_sealed, state.draft) = (parent.id, is_sealed, draft);
+        let mut state = InodeState::new(id, life, attributes, now);
+        (state.parent, state.is_sealed) = (parent.id, is_sealed);
         state.rights = parent.state.lock().rights;
         if flags & O_TRUNC != 0 {
             state.handle_truncate(0, attributes.modified);
@@ -161,9 +165,7 @@ impl Volume {
             // The file could not be linked. After this error, programs use a file with a name.
             return Err(Errno::OPNOTSUPP);
         }
-        let new = NewFile { path: None, is_exclusive: false, is_readable: false, is_reserved: true };
-        let mut state =
-            InodeState::new(self.reserve_id().await?, StoredEntry::NewFile(new), attributes, Instant::now());
+        let mut state = InodeState::new(self.reserve_id().await?, Life::Nameless, attributes, Instant::now());
         (state.links, state.parent) = (0, parent.id);
         Ok(OpenFile::new(&self.live.create(state), flags))
     }

@@ -67,7 +67,7 @@ impl Volume {
     /// Fails with `EACCES` unless the user of the mount has these rights on an inode. The cluster checks each request anyway,
     /// but it gets the writes to a file only later. Before it fails, this asks whether there is a new grant.
     pub(super) async fn require(&self, inode: &Inode, needed: Rights) -> Result<(), Errno> {
-        let is_allowed = |state: &InodeState| state.is_local() || needed.without(state.rights).is_empty();
+        let is_allowed = |state: &InodeState| state.life.is_local() || needed.without(state.rights).is_empty();
         if is_allowed(&inode.state.lock()) {
             return Ok(());
         } else if self.refresh(inode).await? == Validity::Gone {
@@ -82,7 +82,7 @@ impl Volume {
     }
 
     fn new_file(&self, name: &EntryName) -> Option<Arc<Inode>> {
-        self.live.named(name).filter(|inode| inode.state.lock().is_local())
+        self.live.named(name).filter(|inode| inode.state.lock().life.is_local())
     }
 
     /// Returns the inode of a name that was just listed for a walk of this thread.

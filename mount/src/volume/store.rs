@@ -5,7 +5,7 @@ use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
 use crate::limit::PARALLEL;
 use crate::part_source::{BaseReader, PartSource};
-use crate::state::{InodeState, StoreProgress};
+use crate::state::{InodeState, Life, Naming, StoreProgress};
 use bytes::Bytes;
 use dfs_client::{ClientError, CommitTries, StageRequest, StagedUpload};
 use dfs_core::id::RequestId;
@@ -28,16 +28,16 @@ pub struct UploadStream {
 impl Volume {
     /// Stores the pending changes, so that all clients see them. After an error, they are kept for a retry or dropped.
     pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
-        if inode.state.lock().draft.is_some() {
+        if inode.state.lock().life.is_versioned() {
             // An unfinished commit must be repeated as it was.
             if inode.state.lock().is_frozen() {
                 lock = self.store_early(inode, lock).await?;
             }
             let mut state = inode.state.lock();
-            state.pending.publishes = state.is_unpublished();
+            state.pending.publishes = matches!(state.life, Life::Draft(_));
         }
         // Nobody can open a nameless file again. But the space of an unfinished upload would be freed only after days.
-        if inode.state.lock().is_nameless() && lock.is_none() && !inode.state.lock().is_frozen() {
+        if inode.state.lock().life.naming() == Naming::Absent && lock.is_none() && !inode.state.lock().is_frozen() {
             return Ok(lock);
         }
         self.store_early(inode, lock).await
@@ -76,7 +76,7 @@ impl Volume {
         let lock = inode.lock().await;
         let is_undecided = {
             let state = inode.state.lock();
-            state.is_frozen() && state.is_local()
+            state.is_frozen() && state.life.is_local()
         };
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
     }

@@ -4,7 +4,7 @@ use super::{OpenFile, Volume};
 use crate::error::StoreError;
 use crate::inode::{Inode, WriteLock};
 use crate::limit::{KEPT_FILES_MAX, UNREPORTED_LOSSES_MAX};
-use crate::state::StoreProgress;
+use crate::state::{Life, Naming, StoreProgress};
 use dfs_client::InodeId;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Volume {
             self.next_round().await;
             self.failed.lock().kept.retain(|_, inode| {
                 let state = inode.state.lock();
-                state.has_changes() && !state.is_nameless()
+                state.has_changes() && state.life.naming() != Naming::Absent
             });
             for inode in self.changed_files() {
                 let mut state = inode.state.lock();
@@ -86,7 +86,8 @@ impl Volume {
             let stays_closed = failed.kept.contains_key(&inode.id) && failed.kept.len() <= KEPT_FILES_MAX;
             let mut state = inode.state.lock();
             // The change of a failed call without a handle, such as truncate(2), must not take effect later.
-            let is_needed = state.handles > 0 || stays_closed && (state.links > 0 || state.is_unpublished());
+            let is_needed =
+                state.handles > 0 || stays_closed && (state.links > 0 || matches!(state.life, Life::Draft(_)));
             let has_failed_before = state.store_error().is_some();
             let random = self.world.entropy.number();
             (is_needed && state.handle_failed(cause, progress, Instant::now(), random), has_failed_before)
@@ -108,7 +109,7 @@ impl Volume {
         }
         lock.take();
         inode.state.lock().handle_lost(cause, Instant::now());
-        if inode.state.lock().is_nameless() {
+        if inode.state.lock().life.naming() == Naming::Absent {
             self.live.names.lock().remove_all(inode.id);
         }
         let (id, mut failed) = (inode.state.lock().id, self.failed.lock());

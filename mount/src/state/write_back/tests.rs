@@ -79,7 +79,7 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
         let mut state = InodeState { writers: 1, ..created(false) };
         state.handle_lost(cause, Instant::now());
         assert_eq!(state.check_losses(0), Err(Errno::IO));
-        (state.is_nameless(), state.check_losses(1))
+        (state.life.naming() == Naming::Absent, state.check_losses(1))
     };
     assert_eq!(later_write(Temporary(Errno::IO)), (false, Ok(())));
     assert_eq!(later_write(Final(Errno::IO)), (true, Err(Errno::IO)));

@@ -1,0 +1,212 @@
+//! The [`Life`] of a file in a mount: its states, and every step from one to another.
+//!
+//! | from | event | to |
+//! |---|---|---|
+//! | `New`, `Nameless` | a commit, or another machine has created the name | `Stored` |
+//! | `New` | it loses its name | `Nameless` |
+//! | `Stored` | a program opens it for writing, in a bucket with versioning | `Published` |
+//! | `Published` | a change | `Draft` |
+//! | `Draft` | the commit of `close` or `fsync` | `Published` |
+//! | `Draft`, `Published` | it loses its name | `Abandoned` |
+//! | `Published`, `Abandoned` | the last writer closes it | `Stored`, or `Nameless` if it was never stored |
+//!
+//! No match in this file has a wildcard, so a new state does not compile until it has an answer to each question.
+
+use dfs_client::{FilePath, FileSnapshot};
+use std::sync::Arc;
+
+/// What the cluster has of an inode, and so where its next commit goes.
+#[derive(Debug)]
+pub enum Life {
+    /// A directory. The cluster has it from its creation on.
+    Directory,
+    /// A file that was created here. Its first commit gives it its name.
+    New(NewFile),
+    /// A file that is not stored and has no name. It is stored only to free memory, or to be linked.
+    Nameless,
+    /// A file of the cluster. Commits change it in place.
+    Stored(Arc<FileSnapshot>),
+    /// The next version of a file in a bucket with versioning. Only this mount has it under its name.
+    Draft(Draft),
+    /// A version that programs have open for writing. Their next change begins a draft for this name.
+    Published(FilePath, Arc<FileSnapshot>),
+    /// A draft that was unlinked or has lost changes. It is never published.
+    Abandoned(DraftBase),
+}
+
+#[derive(Debug)]
+pub struct NewFile {
+    pub path: FilePath,
+    /// True if it was created with `O_EXCL`.
+    pub is_exclusive: bool,
+    /// True if its creator has opened it for reading.
+    pub is_readable: bool,
+}
+
+#[derive(Debug)]
+pub struct Draft {
+    pub path: FilePath,
+    pub origin: DraftOrigin,
+    pub base: DraftBase,
+}
+
+/// How a draft has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DraftOrigin {
+    /// A program has created the file.
+    Created,
+    /// A program has created the file with `O_EXCL`, so the name must be free.
+    CreatedExclusively,
+    /// A program has changed a version that had the name in the cluster.
+    Changed,
+}
+
+/// The stored content to which the pending changes of a draft apply.
+#[derive(Clone, Debug)]
+pub enum DraftBase {
+    Empty,
+    /// A version. Its bytes never change.
+    Version(Arc<FileSnapshot>),
+    /// An inode without a name, which commits change in place.
+    Staged(Arc<FileSnapshot>),
+}
+
+/// Who knows the name of an inode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Naming<'a> {
+    /// The cluster has its names, if there are any.
+    Cluster,
+    /// Only this mount has it under this name, until a commit.
+    Pending(&'a FilePath),
+    /// It has no name, and no commit gives it one.
+    Absent,
+}
+
+impl DraftBase {
+    fn content(&self) -> Option<&Arc<FileSnapshot>> {
+        match self {
+            DraftBase::Empty => None,
+            DraftBase::Version(content) | DraftBase::Staged(content) => Some(content),
+        }
+    }
+
+    fn with_content(self, content: Arc<FileSnapshot>) -> DraftBase {
+        match self {
+            DraftBase::Empty | DraftBase::Version(_) => DraftBase::Version(content),
+            DraftBase::Staged(_) => DraftBase::Staged(content),
+        }
+    }
+}
+
+impl Life {
+    /// Returns the stored content of a file.
+    pub fn content(&self) -> Option<&Arc<FileSnapshot>> {
+        match self {
+            Life::Directory | Life::New(_) | Life::Nameless => None,
+            Life::Stored(content) | Life::Published(_, content) => Some(content),
+            Life::Draft(Draft { base, .. }) | Life::Abandoned(base) => base.content(),
+        }
+    }
+
+    pub fn naming(&self) -> Naming<'_> {
+        match self {
+            Life::Directory | Life::Stored(_) | Life::Published(..) => Naming::Cluster,
+            Life::New(NewFile { path, .. }) | Life::Draft(Draft { path, .. }) => Naming::Pending(path),
+            Life::Nameless | Life::Abandoned(_) => Naming::Absent,
+        }
+    }
+
+    /// Returns true if the cluster cannot describe the file yet, so that no request about it is needed.
+    pub fn is_local(&self) -> bool {
+        match self {
+            Life::New(_) | Life::Nameless | Life::Draft(_) => true,
+            Life::Abandoned(base) => base.content().is_none(),
+            Life::Directory | Life::Stored(_) | Life::Published(..) => false,
+        }
+    }
+
+    /// Returns true if changes can meet those of other machines in one inode.
+    pub fn is_shared(&self) -> bool {
+        match self {
+            Life::Directory | Life::Stored(_) => true,
+            Life::New(new) => !new.is_exclusive,
+            Life::Nameless | Life::Draft(_) | Life::Published(..) | Life::Abandoned(_) => false,
+        }
+    }
+
+    /// Returns true if changes go to a draft. Such a file can become another inode with each commit.
+    pub fn is_versioned(&self) -> bool {
+        match self {
+            Life::Draft(_) | Life::Published(..) | Life::Abandoned(_) => true,
+            Life::Directory | Life::New(_) | Life::Nameless | Life::Stored(_) => false,
+        }
+    }
+
+    /// Takes over the content that the cluster has of the file.
+    pub(super) fn handle_content(&mut self, content: Arc<FileSnapshot>) {
+        self.step(|life| match life {
+            Life::Directory => life,
+            Life::New(_) | Life::Nameless | Life::Stored(_) => Life::Stored(content),
+            Life::Draft(draft) => Life::Draft(Draft { base: draft.base.with_content(content), ..draft }),
+            Life::Published(path, _) => Life::Published(path, content),
+            Life::Abandoned(base) => Life::Abandoned(base.with_content(content)),
+        });
+    }
+
+    /// Handles a commit of this mount, with its result. Unless it has published a draft, it has staged it.
+    pub(super) fn handle_commit(&mut self, content: Arc<FileSnapshot>, has_published: bool) {
+        self.step(|life| match life {
+            Life::Directory => life,
+            Life::New(_) | Life::Nameless | Life::Stored(_) => Life::Stored(content),
+            Life::Draft(draft) if !has_published => Life::Draft(Draft { base: DraftBase::Staged(content), ..draft }),
+            Life::Draft(Draft { path, .. }) | Life::Published(path, _) => Life::Published(path, content),
+            Life::Abandoned(_) => Life::Abandoned(DraftBase::Staged(content)),
+        });
+    }
+
+    /// Handles a change of the bytes by a program.
+    pub(super) fn handle_change(&mut self) {
+        self.step(|life| match life {
+            Life::Published(path, version) => {
+                Life::Draft(Draft { path, origin: DraftOrigin::Changed, base: DraftBase::Version(version) })
+            }
+            Life::Directory | Life::New(_) | Life::Nameless | Life::Stored(_) | Life::Draft(_) | Life::Abandoned(_) => {
+                life
+            }
+        });
+    }
+
+    /// Handles the loss of the name under which this mount writes the file.
+    pub fn handle_unlinked(&mut self) {
+        self.step(|life| match life {
+            Life::New(_) => Life::Nameless,
+            Life::Draft(draft) => Life::Abandoned(draft.base),
+            Life::Published(_, version) => Life::Abandoned(DraftBase::Version(version)),
+            Life::Directory | Life::Nameless | Life::Stored(_) | Life::Abandoned(_) => life,
+        });
+    }
+
+    /// Handles the opening of a version for writing. `path` is its name.
+    pub(super) fn handle_version_opened(&mut self, path: FilePath) {
+        self.step(|life| match life {
+            Life::Stored(content) | Life::Abandoned(DraftBase::Version(content) | DraftBase::Staged(content)) => {
+                Life::Published(path, content)
+            }
+            Life::Directory | Life::New(_) | Life::Nameless | Life::Draft(_) | Life::Published(..) => life,
+            Life::Abandoned(DraftBase::Empty) => life,
+        });
+    }
+
+    /// Handles the end of all writers and of all pending changes. A draft stays until it is published.
+    pub(super) fn handle_closed(&mut self) {
+        self.step(|life| match life {
+            Life::Published(_, version) => Life::Stored(version),
+            Life::Abandoned(base) => base.content().cloned().map_or(Life::Nameless, Life::Stored),
+            Life::Directory | Life::New(_) | Life::Nameless | Life::Stored(_) | Life::Draft(_) => life,
+        });
+    }
+
+    fn step(&mut self, next: impl FnOnce(Life) -> Life) {
+        *self = next(std::mem::replace(self, Life::Nameless));
+    }
+}

@@ -94,10 +94,16 @@ impl DirtyRanges {
         if self.end == 0 {
             (self.start, self.end) = (range.start, range.start);
         }
-        self.is_scattered |= self.end != range.start || bytes == DirtyBytes::Zero;
+        self.is_scattered |= self.end != range.start;
         self.end = self.end.max(range.end);
-        self.data_bytes += if bytes == DirtyBytes::Zero { 0 } else { range.end - range.start };
+        self.data_bytes += range.end - range.start;
         self.insert(range, bytes);
+    }
+
+    /// Records a hole. It never changes the size. The range must not be empty.
+    pub fn punch(&mut self, range: Range<u64>) {
+        self.is_scattered = true;
+        self.insert(range, DirtyBytes::Zero);
     }
 
     /// Records that an upload has taken over all written bytes, which were written in order.
@@ -188,10 +194,15 @@ mod tests {
                     model.resize(offset, 0);
                     continue;
                 }
-                let bytes: Vec<u8> = (1..=length).map(|at| if kind == 1 { 0 } else { (step * 17 + at) as u8 }).collect();
+                if kind == 1 {
+                    dirty.punch(offset as u64..(offset + length) as u64);
+                    model.iter_mut().skip(offset).take(length).for_each(|byte| *byte = 0);
+                    continue;
+                }
+                let bytes: Vec<u8> = (1..=length).map(|at| (step * 17 + at) as u8).collect();
                 model.resize(model.len().max(offset + length), 0);
                 model[offset..][..length].copy_from_slice(&bytes);
-                let bytes = if kind == 1 { DirtyBytes::Zero } else { DirtyBytes::Memory(offset as u64, bytes.into()) };
+                let bytes = DirtyBytes::Memory(offset as u64, bytes.into());
                 dirty.write(offset as u64..(offset + length) as u64, bytes);
             }
             let size = dirty.size(base as u64);

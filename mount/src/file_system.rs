@@ -7,11 +7,12 @@ use crate::error::{MountError, errno};
 use crate::inode::Inode;
 use crate::interface::{
     AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened,
-    SpaceUse,
+    SpaceUse, WriteOrigin,
 };
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::volume::{OpenDirectory, OpenFile, Volume};
+use crate::state::Author;
+use crate::volume::{AttributeUpdate, OpenDirectory, OpenFile, Volume};
 use crate::{MountSettings, MountSource, MountStatus};
 use bytes::Bytes;
 use dfs_client::{Client, SessionId, World};
@@ -120,7 +121,9 @@ impl FileSystem {
     /// Finds a name in a directory.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         let directory = self.inode(directory).await?;
-        Ok(self.entry(&self.volume.look_up(&directory, name, self.caller.thread).await?))
+        let inode = self.volume.look_up(&directory, name, self.caller.thread).await?;
+        self.volume.update_found(&inode).await?;
+        Ok(self.entry(&inode))
     }
 
     /// Gives back this many entries of an inode.
@@ -130,7 +133,11 @@ impl FileSystem {
 
     /// Returns the attributes of an inode.
     pub async fn attributes(&self, inode: InodeNumber) -> Result<Attributes, Errno> {
-        Ok(self.volume.attributes(&*self.updated(inode).await?))
+        let inode = self.inode(inode).await?;
+        let _request = Arc::clone(&inode.state.lock().kernel.requests);
+        self.volume.update_attributes(&inode).await?;
+        self.volume.drop_hidden_pages(&inode).await;
+        Ok(self.volume.attributes(&inode))
     }
 
     /// Changes attributes or the size, and returns the new attributes.
@@ -138,9 +145,7 @@ impl FileSystem {
         let AttributeRequest { mode, user, group, size, modified, accessed, handle } = request;
         let (volume, inode) = (&self.volume, self.inode(inode).await?);
         let file = handle.filter(|_| size.is_some()).map(|handle| volume.files.get(handle)).transpose()?;
-        let (old, now) = (volume.attributes(&inode).owner, volume.now());
-        let owner =
-            user.or(group).map(|_| FileOwner { user: user.unwrap_or(old.user), group: group.unwrap_or(old.group) });
+        let now = volume.now();
         let [modified, accessed] = [modified, accessed].map(|time| match time? {
             NewTime::At(time) => Some(time),
             NewTime::Now => Some(now),
@@ -150,15 +155,16 @@ impl FileSystem {
             (state.has_set_id(), !state.is_directory())
         };
         let is_unprivileged_change = self.caller.clears_set_id && (has_set_id || size.is_some());
-        let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || owner.is_some());
+        let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || user.or(group).is_some());
         let mode = mode.map(FileMode::from);
         // Set-ID bits count only with a stored owner.
-        let owner = owner.or(mode.filter(|mode| is_file && *mode != mode.without_set_id()).map(|_| old));
-        let change = AttributeChange { modified, accessed, mode, owner, clears_set_id };
+        let needs_owner = is_file && mode.is_some_and(|mode| mode != mode.without_set_id());
+        let change = AttributeChange { modified, accessed, mode, owner: None, clears_set_id };
+        let update = AttributeUpdate { change, user, group, needs_owner };
         if size.is_some() {
             self.end_operation();
         }
-        volume.set_attributes(&inode, change, size, file.as_deref(), self.session()?).await?;
+        volume.set_attributes(&inode, update, size, file.as_deref(), self.session()?).await?;
         Ok(volume.attributes(&inode))
     }
 
@@ -233,7 +239,7 @@ impl FileSystem {
         let directory = self.inode(directory).await?;
         let attributes = self.begin_creation(&directory, FileType::Symlink, 0o777, owner);
         let link = self.create_file(&directory, name, attributes, libc::O_EXCL).await?;
-        self.volume.write(&link, 0, target.into(), false).await?;
+        self.volume.write(&link, 0, target.into(), WriteOrigin::Call(0), Author::default()).await?;
         self.volume.synchronise(&link).await.map(|()| self.entry(&link.inode))
     }
 
@@ -299,6 +305,8 @@ impl FileSystem {
         let is_deferred = self.volume.settings.defers_exclusive_creates || file.inode.state.lock().is_sealed;
         if flags & libc::O_EXCL != 0 && !is_deferred {
             self.volume.synchronise(&file).await?;
+        } else {
+            self.volume.check_creation(&directory, &file.inode).await?;
         }
         Ok((Entry { attributes_valid: Duration::ZERO, ..self.entry(&file.inode) }, self.opened(file)))
     }
@@ -320,11 +328,8 @@ impl FileSystem {
     /// Opens a file with these flags of open(2). It has everything that any client has stored in it until now.
     pub async fn open(&self, inode: InodeNumber, flags: i32) -> Result<Opened, Errno> {
         let truncates = flags & libc::O_TRUNC != 0;
-        let session = if truncates { self.session()? } else { None };
-        let file = self.volume.open(&self.inode(inode).await?, flags).await?;
-        if truncates {
-            self.record_write(&file, session);
-        }
+        let author = if truncates { self.begin_change(self.session()?) } else { Author::default() };
+        let file = self.volume.open(&self.inode(inode).await?, flags, author).await?;
         Ok(self.opened(file))
     }
 
@@ -389,13 +394,10 @@ impl FileSystem {
         self.volume.operations.lock().end(self.caller.process);
     }
 
-    /// Must be called right after a change of the bytes, so that one commit has the bytes and the mode.
-    fn record_write(&self, file: &OpenFile, session: Option<SessionId>) {
+    /// Returns the author of a change of bytes by the caller.
+    fn begin_change(&self, session: Option<SessionId>) -> Author {
         self.end_operation();
-        file.inode.state.lock().depend_on(session);
-        if self.caller.clears_set_id {
-            file.inode.state.lock().clear_set_id();
-        }
+        Author { session, clears_set_id: self.caller.clears_set_id }
     }
 
     async fn create_file(
@@ -431,7 +433,7 @@ impl FileSystem {
     fn opened(&self, mut file: OpenFile) -> Opened {
         // Finding the process of each `open` would cost too much. Those that pass on locks, such as shells, have one thread.
         file.opener = if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
-        let keeps_cache = file.inode.state.lock().is_cache_known;
+        let keeps_cache = !file.inode.state.lock().kernel.may_have_older_pages;
         Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.files.insert(file) }
     }
 }

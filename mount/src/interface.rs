@@ -182,7 +182,13 @@ pub struct SpaceUse {
 }
 
 /// The caches of a kernel. The calls may block until other requests have ended, so they run on a worker thread.
+///
+/// The kernel must ask for expired attributes before it reads from its cache, and drop its pages if the size or the time of the
+/// last modification has changed.
 pub trait KernelCache: Send + Sync {
+    /// Drops the cached attributes of an inode.
+    fn drop_attributes(&self, inode: InodeNumber);
+
     /// Drops the cached bytes and attributes of an inode.
     fn drop_content(&self, inode: InodeNumber);
 

@@ -1,6 +1,7 @@
 //! The limits of a mount. Together they keep its memory below 256 MiB.
 
 use dfs_core::backoff::Backoff;
+use dfs_core::wire::metadata::QuotaAmount;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -106,3 +107,9 @@ pub const UNREPORTED_LOSSES_MAX: usize = 64 * 1024;
 pub const METADATA_FULL_TIME: Duration = Duration::from_secs(30);
 /// How often a running upload checks whether the cluster is full.
 pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// A quota is nearly full for a mount below this room. All files in such quotas are counted together.
+pub const SCARCE_ROOM: QuotaAmount = QuotaAmount { bytes: 1024 * MIB as u64, files: 1024 };
+/// For how long a write waits for the cluster to report its room. After that, the write is accepted.
+pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Open files that a lock brings up to date at once, for their mappings. Further ones follow at their next `stat` or `read`.
+pub const UPDATED_FILES_MAX: usize = 16;

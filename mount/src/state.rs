@@ -2,53 +2,27 @@
 
 mod copy;
 mod draft;
+mod kernel_view;
 mod life;
+mod pending;
 mod plan;
+mod room;
 mod write_back;
-
-pub use write_back::StoreProgress;
 
 pub use copy::CopiedRange;
 pub use life::{Draft, DraftBase, DraftOrigin, Life, Naming, NewFile};
+pub use pending::{Author, PendingChanges};
+pub use room::{KnownRoom, RoomLedger, is_scarce};
+pub use write_back::{OnFailure, StoreProgress};
 
-use crate::dirty::{DirtyBytes, DirtyRanges};
 use crate::limit::CACHE_TIME;
-use dfs_client::{FileInfo, FileSnapshot, InodeId, Rights, SessionId};
+use dfs_client::{FileInfo, FileSnapshot, InodeId, Rights};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{AttributeChange, ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
-use std::fs::File;
-use std::ops::Range;
+use dfs_core::wire::metadata::{ExtendedAttributes, FileAttributes, FileType, FoundEntry, ListEntry};
+use kernel_view::KernelView;
 use std::sync::Arc;
 use tokio::time::Instant;
-use write_back::{Losses, StoreSchedule};
-
-/// Changes that are not stored yet.
-#[derive(Debug, Default)]
-pub struct PendingChanges {
-    pub dirty: DirtyRanges,
-    pub attributes: AttributeChange,
-    /// The temporary file.
-    pub spill: Option<Arc<File>>,
-    /// The number of bytes that were written to the temporary file.
-    pub spilled_bytes: u64,
-    schedule: StoreSchedule,
-    /// The number of bytes that were written since the schedule was last checked.
-    written_bytes: u64,
-    /// A failed store that the next one must resume.
-    pub unfinished: Option<Box<StoreProgress>>,
-    /// True if the last write may be a part of an append that the kernel has split.
-    pub is_within_append: bool,
-    /// True if a write has failed because the cluster is full.
-    pub has_lacked_room: bool,
-    /// True if the file was truncated to nothing, so that its stored bytes no longer matter.
-    pub replaces: bool,
-    /// False as long as all changes are writes with `O_APPEND`.
-    pub has_offsets: bool,
-    /// True if the next commit publishes a [`Draft`].
-    pub publishes: bool,
-    /// The session on whose locks the changes depend. They are refused once it has ended.
-    pub session: Option<SessionId>,
-}
+use write_back::Losses;
 
 /// What a reply of the cluster means for an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,24 +66,23 @@ pub struct InodeState {
     pub losses: Losses,
     /// True while a task stores the changes in the background, or waits for its turn.
     pub is_store_queued: bool,
-    /// True while a task makes the kernel drop its cache.
-    pub is_cache_drop_queued: bool,
+    /// Absent until the first write after each `open`.
+    pub room: Option<KnownRoom>,
     /// The offset after the bytes of the last stream that was stored.
     stream_end: Option<u64>,
     /// Increases when the content changes, and the kernel's cache does not.
     pub generation: u64,
     /// How often this mount has removed the directory. See [`Attributes::generation`](crate::Attributes::generation).
     pub removals: u64,
-    /// The kernel has cached nothing from before this generation.
-    pub cached_generation: u64,
-    /// False until the first read. The kernel may have pages from before the inode entered the cache, so `open` drops them.
-    pub is_cache_known: bool,
+    pub kernel: KernelView,
     /// Replies to requests from before this time are outdated.
     pub known_since: Instant,
     /// When this mount last changed an entry of this directory.
     pub entry_changed: Option<Instant>,
     /// When the last request was sent that returned the attributes. Absent if they have changed since.
     refreshed: Option<Instant>,
+    /// When this mount was last granted a lock while the file was open. Earlier requests do not refresh it.
+    lock_granted: Option<Instant>,
     /// When the last request was sent that found the content current.
     confirmed: Option<Instant>,
     /// Requests until this time do not save `open` its own.
@@ -136,15 +109,15 @@ impl InodeState {
             writers: 0,
             losses: Losses::NONE,
             is_store_queued: false,
-            is_cache_drop_queued: false,
+            room: None,
             stream_end: None,
             generation: 0,
             removals: 0,
-            cached_generation: 0,
-            is_cache_known: true,
+            kernel: KernelView::default(),
             known_since: now,
             entry_changed: None,
-            refreshed: None,
+            refreshed: Some(now),
+            lock_granted: None,
             confirmed: None,
             doubted_until: None,
         }
@@ -156,11 +129,8 @@ impl InodeState {
             ListEntry::File(info) => (Life::Stored(FileSnapshot::new(info.clone())), info.attributes),
             ListEntry::Directory(info) => (Life::Directory, info.attributes),
         };
-        let mut state = InodeState {
-            touched: None,
-            is_cache_known: false,
-            ..InodeState::new(entry.inode(), life, attributes, asked)
-        };
+        let mut state = InodeState { touched: None, ..InodeState::new(entry.inode(), life, attributes, asked) };
+        state.kernel.may_have_older_pages = true;
         state.handle_found(Some(entry), asked);
         state
     }
@@ -217,22 +187,29 @@ impl InodeState {
         !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
     }
 
-    /// Records that the pending changes depend on the locks of a session. An earlier one has ended, and still counts.
-    pub fn depend_on(&mut self, session: Option<SessionId>) {
-        if self.has_changes() {
-            self.pending.session = self.pending.session.or(session);
-        }
-    }
-
-    /// Adds the loss of the set-ID bits to the pending changes.
-    pub fn clear_set_id(&mut self) {
-        self.pending.attributes.clears_set_id |= self.has_changes();
-    }
-
     /// Returns true if `stat` must ask the cluster.
     pub fn needs_refresh(&self, now: Instant) -> bool {
         let is_removed = self.is_directory() && self.links == 0;
-        self.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME) && !self.has_changes() && !is_removed
+        let is_private = !self.life.is_shared() && self.has_changes();
+        self.refreshed.is_none_or(|asked| now >= asked + CACHE_TIME) && !is_private && !is_removed
+    }
+
+    /// Returns true if this file is known to be outdated, or may be since a lock was granted.
+    pub fn is_expired(&self) -> bool {
+        self.refreshed.is_none() && !self.is_directory() && self.life.is_shared()
+    }
+
+    /// Returns true if something since this time has put the known state in doubt.
+    pub fn is_doubted_since(&self, time: Instant) -> bool {
+        self.doubted_until > Some(time)
+    }
+
+    /// Handles what a request from the time `asked` has found under the name of a new file.
+    pub fn handle_name_checked(&mut self, is_taken: bool, asked: Instant) {
+        if matches!(self.life, Life::New(_)) && asked >= self.known_since {
+            self.pending.is_behind |= is_taken;
+            self.refreshed = self.unless_before_lock(asked);
+        }
     }
 
     /// Returns true if `open` need not ask the cluster, because the lookup of the same system call has done so.
@@ -244,6 +221,16 @@ impl InodeState {
     /// Makes `open` ask the cluster, until a lookup after this time.
     pub fn doubt_until(&mut self, time: Instant) {
         self.doubted_until = self.doubted_until.max(Some(time));
+    }
+
+    /// Handles the grant of a lock on another file. Replies that are on their way still count, for those who wait for them.
+    pub fn handle_lock_granted(&mut self, now: Instant) {
+        (self.lock_granted, self.refreshed) = (Some(now), None);
+        self.doubt_until(now);
+    }
+
+    fn unless_before_lock(&self, asked: Instant) -> Option<Instant> {
+        Some(asked).filter(|asked| Some(*asked) >= self.lock_granted)
     }
 
     /// Records that the inode has changed in the cluster until this time, in an unknown way.
@@ -278,7 +265,7 @@ impl InodeState {
             self.expire(asked);
             return Validity::Gone;
         };
-        (self.known_since, self.refreshed) = (asked, Some(asked));
+        (self.known_since, self.refreshed) = (asked, self.unless_before_lock(asked));
         let own = (self.entry_changed > Some(asked)).then_some((self.attributes.modified, self.changed));
         if self.take_over(entry) {
             // The reply may be older than a change of an entry by this mount.
@@ -325,7 +312,8 @@ impl InodeState {
             }
             ListEntry::File(info) if self.has_new_bytes() => {
                 self.take_attributes(info);
-                return self.file().is_some_and(|known| known.info.revision() == info.revision());
+                self.pending.is_behind = self.file().is_none_or(|known| known.info.revision() != info.revision());
+                return !self.pending.is_behind;
             }
             ListEntry::File(info) => self.rebase(info.clone()),
         }
@@ -397,51 +385,6 @@ impl InodeState {
             Some(_) if is_shown => {}
             _ => self.expire(now),
         }
-    }
-
-    /// Adds a change of attributes to the pending changes.
-    pub fn handle_attributes(&mut self, change: AttributeChange, now: FileTime) {
-        self.pending.attributes = self.pending.attributes.then(change);
-        self.touch(now);
-    }
-
-    fn touch(&mut self, now: FileTime) {
-        self.touched = self.touched.max(Some(now.max(FileTime(self.changed.0.saturating_add(1)))));
-    }
-
-    fn modify(&mut self, now: FileTime) {
-        self.life.handle_change();
-        self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
-    }
-
-    /// Returns true if the pending changes must be stored before a change of this kind. Appends go to the end that the file
-    /// has at their commit, so they cannot share one with changes at offsets.
-    pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let is_shared = self.life.is_shared() && !self.pending.replaces;
-        self.is_frozen() || is_shared && self.has_new_bytes() && self.pending.has_offsets == is_append
-    }
-
-    pub fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {
-        self.pending.written_bytes += range.end - range.start;
-        self.pending.dirty.write(range, bytes);
-        self.pending.has_offsets |= !is_append;
-        self.modify(now);
-    }
-
-    pub fn handle_extend(&mut self, size: u64, now: FileTime) {
-        self.pending.dirty.extend(size);
-        self.pending.has_offsets = true;
-        self.modify(now);
-    }
-
-    pub fn handle_truncate(&mut self, size: u64, now: FileTime) {
-        if size == 0 {
-            let PendingChanges { attributes, schedule, .. } = self.pending;
-            self.pending = PendingChanges { attributes, schedule, replaces: true, ..PendingChanges::default() };
-        }
-        self.pending.dirty.truncate(size);
-        self.pending.has_offsets = true;
-        self.modify(now);
     }
 
     /// Frees the memory of the list of extents. The next read requests it again.

@@ -7,6 +7,7 @@ mod attribute;
 mod commit;
 mod copy;
 mod draft;
+mod freshness;
 mod handle;
 mod hole;
 mod listing;
@@ -21,6 +22,7 @@ mod store;
 mod write;
 mod write_back;
 
+pub use attribute::AttributeUpdate;
 pub use handle::OpenFile;
 pub use listing::OpenDirectory;
 pub use store::UploadStream;
@@ -35,7 +37,7 @@ use crate::limit::{
 };
 use crate::locations::RecentLocations;
 use crate::operation::OperationTable;
-use crate::state::{InodeState, Naming};
+use crate::state::{InodeState, Naming, RoomLedger};
 use crate::walk::WalkTable;
 use crate::{MountSettings, MountSource, MountStatus, WrittenBytes};
 use dfs_client::{Client, ClientError, FileTarget, InodeId, Right, World};
@@ -81,6 +83,7 @@ pub struct Volume {
     memory: MemoryLimits,
     failed: Mutex<FailedStores>,
     known_space: Mutex<KnownSpace>,
+    room: Arc<RoomLedger>,
     merges: Mutex<MergeQueue>,
     /// If true, files can no longer be changed.
     is_stopping: AtomicBool,
@@ -140,6 +143,7 @@ impl Volume {
             reserved: None.into(),
             failed: Mutex::default(),
             known_space: Mutex::default(),
+            room: Arc::default(),
             is_stopping: false.into(),
             spill_lane: world.scope.lane("spill"),
             memory: MemoryLimits {
@@ -193,8 +197,7 @@ impl Volume {
         let store = async |inode: Arc<Inode>| {
             let losses = inode.state.lock().losses.count;
             let lock = inode.lock().await;
-            let is_withheld = inode.state.lock().withholds_truncation();
-            (is_withheld || self.store(&inode, lock).await.is_ok()) && inode.state.lock().losses.count == losses
+            self.store(&inode, lock).await.is_ok() && inode.state.lock().losses.count == losses
         };
         let stored = join_all(self.changed_files().into_iter().map(store)).await;
         self.end_session().await;
@@ -211,7 +214,7 @@ impl Volume {
                 self.start_merges();
             }
         };
-        // The request that finds another revision cannot do this itself: the kernel would ignore the size in its reply.
+        // Mappings use their pages without any request.
         let drop_pages = async {
             loop {
                 self.next_round().await;
@@ -232,12 +235,12 @@ impl Volume {
     /// Drops an outdated cache in a task of its own, because the kernel waits for stalled reads and writes of the file.
     fn queue_cache_drop(self: &Arc<Self>, inode: &Arc<Inode>) {
         let mut state = inode.state.lock();
-        if state.cached_generation < state.generation && !state.is_cache_drop_queued {
-            state.is_cache_drop_queued = true;
+        if state.has_outdated_pages() && state.kernel.is_idle(Instant::now()) && !state.kernel.is_drop_queued {
+            state.kernel.is_drop_queued = true;
             let (volume, inode) = (Arc::clone(self), Arc::clone(inode));
             self.world.scope.spawn(async move {
                 volume.drop_outdated_cache(&inode).await;
-                inode.state.lock().is_cache_drop_queued = false;
+                inode.state.lock().kernel.is_drop_queued = false;
             });
         }
     }

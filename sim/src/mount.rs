@@ -13,12 +13,14 @@ mod door;
 mod kernel;
 mod locking;
 mod model;
+mod ordering;
 mod workload;
 
 pub use call::{Access, Call, Descriptor, Door, Reply};
 pub use door::mount;
 pub use kernel::{Kernel, LockCall, Program};
 pub use locking::{LOCKS_END, LockedCounters, ONE_HOLDER_COMMITS, OPEN_FILES_STAY};
+pub use ordering::change_one_file;
 
 use crate::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END};
 use crate::content::Content;

@@ -19,6 +19,7 @@ mod identity;
 mod locks;
 mod model;
 mod names;
+mod ordering;
 mod programs;
 mod quotas;
 mod random_writes;
@@ -46,6 +47,19 @@ const CHECKS: &str = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >
 is() { local got; got=$("${@:2}"); [[ $got == "$1" ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
 fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "${*:2}: $got instead of $1" >&2; exit 1; }; }
 soon() { local end=$((SECONDS + 20)); until "$@"; do ((SECONDS < end)) || { echo "never: $*" >&2; exit 1; }; sleep 0.1; done; }
+"#;
+
+/// Python functions: `same` compares two values, and `fails` checks the error number of a call. `dfs` runs a command.
+const PYTHON_CHECKS: &str = r#"import errno, fcntl, mmap, os, subprocess, time
+from os import O_APPEND, O_CREAT, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY
+from pathlib import Path
+A, B, PREFIX = Path(os.environ["ROOT"]), Path(os.environ["OTHER"]), os.environ["PREFIX"]
+def same(got, expected): assert got == expected, f"{got} instead of {expected}"
+def dfs(*words): subprocess.run([os.environ["DFS"], *words], check=True, stdout=subprocess.DEVNULL)
+def fails(number, call, *arguments):
+    try: call(*arguments)
+    except OSError as error: return same(error.errno, number)
+    raise AssertionError(f"{call} succeeds")
 "#;
 
 pub fn is_skipped(programs: &[&str]) -> bool {
@@ -148,6 +162,12 @@ impl Mounted {
     #[track_caller]
     fn run_with(&self, other: &Mounted, script: &str) {
         ended(self.shell(script).env("OTHER", &other.root).spawn().unwrap()).succeeds();
+    }
+
+    /// Runs a Python program in the mounted directory. It knows this mount as `A`, and another one as `B`.
+    #[track_caller]
+    fn run_python(&self, other: &Mounted, program: &str) {
+        self.run_with(other, &format!("python3 - <<'END'\n{PYTHON_CHECKS}{program}\nEND"));
     }
 
     /// Starts a program that writes a file and keeps it open until it is waited for. A file of this process would be stored

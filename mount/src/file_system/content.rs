@@ -35,14 +35,12 @@ impl FileSystem {
             return Ok(());
         }
         let file = self.volume.files.get(handle)?;
-        let session = self.session_through(handle, &file)?;
-        let has = |flag| matches!(origin, WriteOrigin::Call(flags) if flags & flag != 0);
+        let author = self.begin_change(self.session_through(handle, &file)?);
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
-        self.volume.write(&file, offset, bytes, has(libc::O_APPEND)).await?;
-        self.record_write(&file, session);
+        self.volume.write(&file, offset, bytes, origin, author).await?;
         // The kernel does this itself for writes through its cache.
         if file.is_direct && origin != WriteOrigin::Mapping {
-            if has(libc::O_DSYNC) {
+            if matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_DSYNC != 0) {
                 self.volume.synchronise(&file).await?
             } else {
                 self.volume.update_cache(&file).await
@@ -54,15 +52,15 @@ impl FileSystem {
     /// Makes a file at least `size` bytes long. This reserves no space.
     pub async fn extend(&self, handle: HandleNumber, size: u64) -> Result<(), Errno> {
         let file = self.volume.files.get(handle)?;
-        let session = self.session_through(handle, &file)?;
-        self.volume.extend(&file, size).await.map(|()| self.record_write(&file, session))
+        let author = self.begin_change(self.session_through(handle, &file)?);
+        self.volume.extend(&file, size, author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
     pub async fn punch_hole(&self, handle: HandleNumber, range: Range<u64>) -> Result<(), Errno> {
         let file = self.volume.files.get(handle)?;
-        let session = self.session_through(handle, &file)?;
-        self.volume.punch_hole(&file, range).await.map(|()| self.record_write(&file, session))
+        let author = self.begin_change(self.session_through(handle, &file)?);
+        self.volume.punch_hole(&file, range, author).await
     }
 
     /// Copies a range of `source` to `offset` in `target` without moving bytes: copy_file_range(2). Returns the number of copied

@@ -39,7 +39,9 @@ fn attribute_name(name: &OsStr) -> Result<String, Errno> {
 impl Filesystem for KernelRequests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let locks = InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
-        let needed = InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_ATOMIC_O_TRUNC | locks;
+        // Without `FUSE_AUTO_INVAL_DATA`, the kernel would serve cached pages for ever without asking.
+        let needed =
+            InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_AUTO_INVAL_DATA | locks;
         // Files never have capabilities, so the kernel need not ask for them before each write. It then leaves the clearing of
         // set-ID bits to the file system.
         let useful =

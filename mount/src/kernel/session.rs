@@ -96,6 +96,10 @@ impl Mount {
 
 /// The calls fail if the kernel has nothing cached, which is as good.
 impl KernelCache for Notifier {
+    fn drop_attributes(&self, inode: InodeNumber) {
+        let _ = self.inval_inode(INodeNo(inode.0), -1, 0);
+    }
+
     fn drop_content(&self, inode: InodeNumber) {
         let _ = self.inval_inode(INodeNo(inode.0), 0, 0);
     }

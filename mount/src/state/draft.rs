@@ -5,7 +5,7 @@
 //! only a part of what a program has written.
 
 use super::{Draft, DraftBase, DraftOrigin, InodeState, Life};
-use dfs_client::FilePath;
+use dfs_client::{FileInfo, FilePath};
 use dfs_core::wire::metadata::{Commit, CommitTarget, Expect, NewInode};
 use tokio::time::Instant;
 
@@ -40,6 +40,19 @@ impl InodeState {
         // The base also has the extended attributes, even if it is empty.
         let base = self.file().filter(|_| !self.pending.replaces).map(|file| file.info.revision());
         Some(Commit { target, expect, base, ..whole.clone() })
+    }
+
+    /// Makes the commit that publishes a draft keep the mode and the owner of the version `replaced`, as they are at the commit.
+    pub fn plan_inheritance(&self, commit: &mut Commit<()>, replaced: &FileInfo) {
+        if let CommitTarget::Path(_, new) = &mut commit.target {
+            // The cluster passes on no set-ID bits.
+            let keeps_set_id = self.has_set_id()
+                && (new.attributes.mode, new.attributes.owner) == (replaced.attributes.mode, replaced.attributes.owner);
+            if !keeps_set_id {
+                (new.attributes.mode, new.attributes.owner) = (None, None);
+                commit.expect = Expect::Revision(replaced.revision());
+            }
+        }
     }
 
     /// Ends the drafting of a file that no program can write, and that has nothing left to publish.

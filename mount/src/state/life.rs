@@ -142,6 +142,19 @@ impl Life {
         }
     }
 
+    /// Returns the name of the version that a draft replaces.
+    pub fn replaced_path(&self) -> Option<&FilePath> {
+        match self {
+            Life::Draft(draft) => (draft.origin == DraftOrigin::Changed).then_some(&draft.path),
+            Life::Directory
+            | Life::New(_)
+            | Life::Nameless
+            | Life::Stored(_)
+            | Life::Published(..)
+            | Life::Abandoned(_) => None,
+        }
+    }
+
     /// Takes over the content that the cluster has of the file.
     pub(super) fn handle_content(&mut self, content: Arc<FileSnapshot>) {
         self.step(|life| match life {

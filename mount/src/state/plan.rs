@@ -5,8 +5,7 @@ use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileSnapshot};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
-    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode,
-    UploadTarget,
+    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode, UploadTarget,
 };
 use rustix::io::Errno;
 use std::ops::Range;
@@ -90,6 +89,7 @@ impl InodeState {
         // A staged draft still depends on its locks.
         self.depend_on(session);
         self.end_unused_draft(now);
+        self.doubt_room(now);
         (self.known_since, self.refreshed) = (now, Some(now));
     }
 
@@ -109,11 +109,10 @@ impl InodeState {
                 if (if opener.group == owner.group { mode >> 3 } else { mode }) & needed != needed {
                     return Err(Errno::ACCESS);
                 }
-                let modified = self.pending.attributes.modified;
-                self.pending.attributes =
-                    AttributeChange { modified, clears_set_id: true, ..AttributeChange::default() };
+                self.pending.attributes.clears_set_id = true;
             }
         }
+        self.pending.is_behind = false;
         self.rebase(found);
         Ok(())
     }

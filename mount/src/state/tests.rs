@@ -1,5 +1,6 @@
 use super::Validity::{Current, Gone, Undecided};
 use super::*;
+use crate::dirty::DirtyBytes;
 use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
@@ -222,4 +223,14 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
     state.writers = 0;
     state.end_unused_draft(now);
     assert!(matches!(state.life, Life::Stored(_)));
+}
+
+#[test]
+fn a_reply_from_before_a_lock_is_used_and_does_not_save_the_next_request() {
+    let (mut state, now) = known();
+    state.handle_lock_granted(now + MOMENT);
+    assert_eq!(state.handle_found(Some(&file(11, 101)), now), Current);
+    assert!(state.size() == 101 && state.needs_refresh(now + MOMENT));
+    state.handle_found(Some(&file(11, 101)), now + MOMENT);
+    assert!(!state.needs_refresh(now + MOMENT));
 }

@@ -1,6 +1,6 @@
 //! Decides when pending changes are stored although no program asks for it, and what becomes of them if a store fails.
 
-use super::{Draft, DraftBase, InodeState, Life, Naming, PendingChanges};
+use super::{InodeState, Life, Naming, PendingChanges};
 use crate::error::StoreError;
 use crate::limit::{FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT};
 use dfs_client::{CommitTries, StagedUpload};
@@ -17,6 +17,18 @@ pub enum StoreSchedule {
     Waiting { since: Instant, due: Instant },
     /// All stores have failed, the first one at `since` and the last one with `error`.
     Retrying { since: Instant, due: Instant, failures: u32, error: Errno },
+}
+
+/// What becomes of the pending changes of a file if their store fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnFailure {
+    /// They are kept if a retry can succeed, and are lost otherwise.
+    #[default]
+    Retry,
+    /// They are the change of one call, which waits for the result. It fails and has no effect.
+    Undo,
+    /// They include such a change, which must not take effect later, and changes whose calls have succeeded.
+    Lose,
 }
 
 /// What all tries to store the same changes share.
@@ -45,7 +57,7 @@ impl InodeState {
     /// Returns true if the pending changes must be stored now. Must be called regularly.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         // Nobody else can see a nameless file.
-        if !self.has_changes() || self.life.naming() == Naming::Absent || self.withholds_truncation() {
+        if !self.has_changes() || self.life.naming() == Naming::Absent {
             return false;
         }
         if self.is_open_draft() && self.store_error().is_none() {
@@ -88,7 +100,7 @@ impl InodeState {
             StoreSchedule::Retrying { since, failures, .. } => (since, failures + 1),
             StoreSchedule::Unplanned | StoreSchedule::Waiting { .. } => (now, 1),
         };
-        let StoreError::Temporary(error) = cause else { return false };
+        let (StoreError::Temporary(error), OnFailure::Retry) = (cause, self.pending.on_failure) else { return false };
         let is_streamed = self.pending.dirty.is_streamed();
         if is_streamed && progress.written.is_none() || now >= since + KEPT_TIME_MAX {
             return false;
@@ -99,14 +111,18 @@ impl InodeState {
         true
     }
 
-    /// Drops changes that could not be stored. They may or may not have taken effect. A new file stays as an empty one if a
-    /// later store can succeed, and a program can still write to it.
+    /// Returns true if a store that has failed with this error concerns only the call that waits for it.
+    pub fn can_undo(&self, error: Errno) -> bool {
+        // After `EIO` the bytes may be stored, and a program that repeats the write would append them twice.
+        self.pending.on_failure == OnFailure::Undo && (error != Errno::IO || self.pending.dirty.data_bytes() == 0)
+    }
+
+    /// Drops changes that could not be stored. They may or may not have taken effect.
     pub fn handle_lost(&mut self, cause: StoreError, now: Instant) {
         self.discard_changes(now);
         (self.losses.count, self.losses.error) = (self.losses.count + 1, cause.into());
-        let is_final = self.writers == 0 || matches!(cause, StoreError::Final(_));
-        // A draft would become a version that lacks bytes.
-        if matches!(self.life, Life::New(_)) && is_final || self.life.is_versioned() {
+        // A new file or a draft would get its name without these bytes.
+        if matches!(self.life, Life::New(_)) || self.life.is_versioned() {
             self.losses.includes_name = true;
             self.handle_unlinked(now);
             self.end_unused_draft(now);
@@ -116,10 +132,8 @@ impl InodeState {
     /// Drops changes that no program relies on.
     pub fn discard_changes(&mut self, now: Instant) {
         (self.pending, self.touched) = (PendingChanges::default(), None);
-        if let Life::Draft(Draft { path, base: DraftBase::Version(version), .. }) = &self.life {
-            self.life = Life::Published(path.clone(), version.clone());
-        }
         self.generation += 1;
+        self.doubt_room(now);
         self.expire(now);
     }
 
@@ -128,16 +142,6 @@ impl InodeState {
     pub fn check_losses(&self, known: u32) -> Result<(), Errno> {
         let is_lost = self.losses.count != known || self.losses.includes_name && self.life.naming() == Naming::Absent;
         if is_lost { Err(self.losses.error) } else { Ok(()) }
-    }
-
-    /// Returns true if the only pending change is the truncation of a stored file to nothing.
-    pub fn is_emptied(&self) -> bool {
-        self.pending.replaces && self.size() == 0 && self.file().is_some() && !self.is_frozen()
-    }
-
-    /// Returns true if a program has emptied the file, and had no room for the new content. The old one stays in the cluster then.
-    pub fn withholds_truncation(&self) -> bool {
-        self.pending.has_lacked_room && self.is_emptied()
     }
 }
 

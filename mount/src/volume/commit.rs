@@ -5,10 +5,10 @@ use crate::error::StoreError;
 use crate::inode::Inode;
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::{Draft, DraftOrigin, Life, NewFile, StoreProgress};
+use crate::state::{DraftOrigin, Life, NewFile, StoreProgress};
 use dfs_client::{ClientError, FileChange, FileTarget, Merging, StagedUpload};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Commit, EditedRange, ListEntry};
+use dfs_core::wire::metadata::{Commit, CommitTarget, EditedRange, ListEntry};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -45,7 +45,10 @@ impl Volume {
         let recent = touched.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
         let writer = recent.map_or(writer, |time| writer.changed_at(time));
         let StoreProgress { tries, written } = progress;
-        let was_undecided = tries.is_undecided();
+        let (was_undecided, began) = (tries.is_undecided(), Instant::now());
+        if recent.is_none() && !was_undecided {
+            inode.state.lock().postdate_writes(self.now());
+        }
         let mut change = PendingCommit { volume: self, inode, written };
         let mut outcome = Box::pin(writer.resume(&mut change, tries)).await;
         if matches!(outcome, Err(CommitError::NotReserved)) {
@@ -62,8 +65,8 @@ impl Volume {
         }
         let created = committed.previous.is_none().then_some(committed.file.changed);
         inode.state.lock().handle_stored(committed, Instant::now());
-        if was_undecided {
-            // The result may be that of an earlier try.
+        if was_undecided || inode.state.lock().is_doubted_since(began) {
+            // The result may be that of an earlier try, or older than a lock.
             inode.state.lock().expire(Instant::now());
         }
         if let Some(path) = path {
@@ -92,7 +95,19 @@ impl PendingCommit<'_> {
             None if is_new => Ok(()),
             None => Err(Errno::STALE),
         };
+        self.inode.state.lock().postdate_writes(self.volume.now());
         applied.map_err(StoreError::Final)
+    }
+
+    /// Lets a draft keep the mode and the owner of the version that it replaces. Another machine may have changed them.
+    async fn inherit(&self, commit: &mut Commit<()>) -> Result<(), StoreError> {
+        let path = self.inode.state.lock().life.replaced_path().cloned();
+        if let Some(path) = path.filter(|_| matches!(commit.target, CommitTarget::Path(..)))
+            && let Some(ListEntry::File(replaced)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
+        {
+            self.inode.state.lock().plan_inheritance(commit, &replaced);
+        }
+        Ok(())
     }
 }
 
@@ -110,12 +125,14 @@ impl FileChange for PendingCommit<'_> {
         Ok(self.inode.state.lock().plan_commit())
     }
 
-    async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
+    async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, CommitError> {
         let staged = match self.written.take() {
             Some(staged) => staged,
             None => self.volume.upload(self.inode, &self.written_ranges()).await?,
         };
-        Ok(self.written.insert(staged).clone())
+        *self.written = Some(staged.clone());
+        self.inherit(commit).await?;
+        Ok(staged)
     }
 
     fn discard_upload(&mut self, _: ClientError) -> Result<(), CommitError> {
@@ -124,13 +141,16 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
-        let is_exclusive = matches!(
-            self.inode.state.lock().life,
-            Life::New(NewFile { is_exclusive: true, .. })
-                | Life::Draft(Draft { origin: DraftOrigin::CreatedExclusively, .. })
-        );
-        if is_exclusive && self.inode.state.lock().committed_path().is_some() {
-            return Err(StoreError::Final(Errno::EXIST).into());
+        {
+            let state = self.inode.state.lock();
+            let origin = state.published_draft().map(|draft| draft.origin);
+            let is_exclusive = matches!(state.life, Life::New(NewFile { is_exclusive: true, .. }));
+            if is_exclusive || origin == Some(DraftOrigin::CreatedExclusively) {
+                return Err(StoreError::Final(Errno::EXIST).into());
+            } else if origin.is_some() {
+                // A draft replaces any version.
+                return Ok(());
+            }
         }
         Ok(self.catch_up().await?)
     }

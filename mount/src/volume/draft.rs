@@ -5,7 +5,7 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
-use crate::state::{Draft, DraftOrigin, Life};
+use crate::state::Life;
 use dfs_client::{ClientError, Tree};
 use libc::{O_ACCMODE, O_RDONLY, O_TRUNC};
 use rustix::io::Errno;
@@ -57,7 +57,7 @@ impl Volume {
         name: EntryName,
         tree: &Tree,
     ) -> Result<(), Errno> {
-        if matches!(inode.state.lock().life, Life::Draft(Draft { origin: DraftOrigin::Changed, .. })) {
+        if inode.state.lock().life.replaced_path().is_some() {
             match tree.delete(name.path()?, None).await {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(stale_errno(error)),

@@ -6,16 +6,16 @@ use crate::error::errno;
 use crate::inode::Inode;
 use crate::interface::HandleNumber;
 use crate::names::EntryName;
-use crate::state::{Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
+use crate::state::{Author, Draft, DraftBase, DraftOrigin, InodeState, Life, NewFile, Validity};
 use dfs_client::{InodeId, Right, Rights};
-use dfs_core::wire::metadata::{FileAttributes, FileType};
+use dfs_core::wire::metadata::{AttributeChange, FileAttributes, FileType};
 use libc::{O_ACCMODE, O_APPEND, O_CREAT, O_EXCL, O_RDONLY, O_TRUNC, O_WRONLY};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 /// Open files or directories, by the numbers that the kernel uses for them.
@@ -61,8 +61,8 @@ pub struct OpenFile {
     pub is_mapped: AtomicBool,
     /// The process that has opened it.
     pub opener: u32,
-    /// The number of losses of the file that this handle need not report.
-    losses: AtomicU32,
+    /// The number of losses of the file before this handle was opened.
+    losses: u32,
     pub(super) read_ahead: tokio::sync::Mutex<ReadAhead>,
 }
 
@@ -74,26 +74,22 @@ impl OpenFile {
         let is_direct = flags & O_ACCMODE == O_WRONLY && (flags & (O_APPEND | O_TRUNC) != 0 || state.size() == 0);
         state.handles += 1;
         state.writers += u32::from(is_writer);
+        state.room.take_if(|_| is_writer);
         OpenFile {
             inode: Arc::clone(inode),
             is_writer,
             is_direct,
             is_mapped: false.into(),
             opener: 0,
-            losses: state.losses.count.into(),
+            losses: state.losses.count,
             read_ahead: Default::default(),
         }
     }
 
-    /// Fails once if changes of the file were lost while this handle was open.
+    /// Fails if changes of the file were lost while this handle was open. One report would not be enough: the kernel turns an
+    /// error in a later part of a large write into a short count, and shells ignore the errors of `close`.
     pub fn check(&self) -> Result<(), Errno> {
-        let state = self.inode.state.lock();
-        state.check_losses(self.losses.swap(state.losses.count, Ordering::Relaxed))
-    }
-
-    /// Fails until [`OpenFile::check`] has reported a loss. This is for reads, whose errors the kernel may ignore.
-    pub fn peek(&self) -> Result<(), Errno> {
-        self.inode.state.lock().check_losses(self.losses.load(Ordering::Relaxed))
+        self.inode.state.lock().check_losses(self.losses)
     }
 }
 
@@ -119,7 +115,7 @@ impl Drop for OpenFile {
 }
 
 impl Volume {
-    /// Creates a file. The cluster gets it with its first content.
+    /// Creates a file. The cluster gets it with its first content. `O_TRUNC` does nothing: the lookup has found no file.
     pub async fn create(
         &self,
         parent: &Inode,
@@ -144,9 +140,6 @@ impl Volume {
         let mut state = InodeState::new(id, life, attributes, now);
         (state.parent, state.is_sealed) = (parent.id, is_sealed);
         state.rights = parent.state.lock().rights;
-        if flags & O_TRUNC != 0 {
-            state.handle_truncate(0, attributes.modified);
-        }
         let inode = self.live.create(state);
         self.live.names.lock().insert(name, id, now);
         parent.state.lock().handle_local_entry(attributes.modified, now);
@@ -166,8 +159,11 @@ impl Volume {
             return Err(Errno::OPNOTSUPP);
         }
         let mut state = InodeState::new(self.reserve_id().await?, Life::Nameless, attributes, Instant::now());
-        (state.links, state.parent) = (0, parent.id);
-        Ok(OpenFile::new(&self.live.create(state), flags))
+        (state.links, state.parent, state.rights) = (0, parent.id, parent.state.lock().rights);
+        let (room, file) = (self.room_in(parent).await?, OpenFile::new(&self.live.create(state), flags));
+        // Its writes need no request of their own: if they are lost, it cannot be linked.
+        file.inode.state.lock().room = room;
+        Ok(file)
     }
 
     /// Returns the id for a new file.
@@ -184,19 +180,19 @@ impl Volume {
     }
 
     /// Opens a file with everything that any client has stored in it until now.
-    pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32) -> Result<OpenFile, Errno> {
+    pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32, author: Author) -> Result<OpenFile, Errno> {
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
         let draft_lock = self.prepare_draft(inode, flags).await?;
         let file = OpenFile::new(inode, flags);
         if let Some(lock) = draft_lock {
             // The kernel drops its pages of a file that `open` empties.
-            self.truncate(inode, lock, 0).await?;
+            self.truncate(inode, lock, 0, AttributeChange::default(), author).await?;
             return Ok(file);
         }
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
-            self.truncate(inode, inode.lock().await, 0).await?;
+            self.truncate(inode, inode.lock().await, 0, AttributeChange::default(), author).await?;
         }
         Ok(file)
     }
@@ -208,23 +204,12 @@ impl Volume {
         }
         let lock = inode.lock().await;
         let mut validity = self.refresh(inode).await?;
-        if validity == Validity::Undecided && !inode.state.lock().pending.replaces {
+        if validity == Validity::Undecided {
             // Both this mount and another client have changed the file. The commit combines the changes.
             let _lock = self.store(inode, lock).await?;
             validity = self.refresh(inode).await?;
         }
         if validity == Validity::Gone { Err(Errno::STALE) } else { Ok(()) }
-    }
-
-    /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
-    /// the caller must not hold its lock.
-    pub async fn drop_outdated_cache(&self, inode: &Inode) {
-        let (number, generation) = (inode.number(), inode.state.lock().generation);
-        if let Some(kernel) = self.kernel.get().filter(|_| inode.state.lock().cached_generation < generation).cloned() {
-            let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
-            let mut state = inode.state.lock();
-            state.cached_generation = state.cached_generation.max(generation);
-        }
     }
 
     /// Like [`Volume::drop_outdated_cache`] after a change through `file`, if any handle uses the cache.
@@ -241,11 +226,6 @@ impl Volume {
 
     /// Makes all changes of a file durable and visible, for `close`. The next `fsync` still reports a loss.
     pub async fn flush(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
-        // A shell closes a duplicate between the truncation and the first write. If that write will fail, the old content stays.
-        let is_emptied = file.inode.state.lock().is_emptied();
-        if is_emptied && self.lacks_room(&file.inode).await || file.inode.state.lock().withholds_truncation() {
-            return file.check();
-        }
         if self.has_further_descriptor(file).await { file.check() } else { self.store_open(file).await }
     }
 
@@ -269,9 +249,7 @@ impl Volume {
             // The kernel sends this request late. Pending changes may be those of the next program that has opened the file.
             let is_last = file.inode.state.lock().writers == 1;
             let is_retried = file.inode.state.lock().store_error().is_some();
-            if is_last && file.inode.state.lock().withholds_truncation() {
-                file.inode.state.lock().discard_changes(Instant::now());
-            } else if !is_retried && (is_last || file.is_mapped.load(Ordering::Relaxed)) {
+            if !is_retried && (is_last || file.is_mapped.load(Ordering::Relaxed)) {
                 drop(self.store(&file.inode, lock).await);
             }
         }

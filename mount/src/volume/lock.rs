@@ -1,4 +1,4 @@
-//! Takes and releases locks. Locking brings the file up to date, and unlocking stores it first.
+//! Takes and releases locks. Locking brings all open files up to date, and unlocking first stores what was written under locks.
 //!
 //! The changes of the locks of one file run in order. If one is interrupted or fails, the cluster may have more locks than the
 //! table. The file is then *unsettled*, until [`session`](super::session) has sent the table's claim again.
@@ -88,6 +88,7 @@ impl Volume {
             return Ok(Some(Blocker::Local(holder)));
         } else if table.lock().holding(id, locker.owner).is_some_and(|holding| holding.covers(lock)) {
             // Only the cluster knows whether the owner still has that lock.
+            self.expire_open_files(&file.inode).await;
             return self.confirm_session().await.map(|()| None);
         }
         self.store_locked(&file.inode).await?;
@@ -114,6 +115,7 @@ impl Volume {
                 }
                 Some(ClaimOutcome::Granted(found)) => {
                     self.catch_up_locked(file, found, asked).await?;
+                    self.expire_open_files(&file.inode).await;
                     if self.claims.session_id() == Some(session.id()) {
                         let mut table = table.lock();
                         table.raise(id, locker, lock);

@@ -43,7 +43,7 @@ impl OpenFile {
         if self.inode.state.lock().is_gone {
             return Err(Errno::STALE);
         }
-        if self.is_writer { self.peek() } else { Ok(()) }
+        if self.is_writer { self.check() } else { Ok(()) }
     }
 
     pub(super) fn stop_idle_reader(&self) {
@@ -59,7 +59,15 @@ impl OpenFile {
 impl Volume {
     /// Returns the bytes of a range. There are fewer only at the end of the file.
     pub async fn read(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
-        file.inode.state.lock().is_cache_known = true;
+        let is_expired = {
+            let mut state = file.inode.state.lock();
+            (state.kernel.read, state.kernel.may_have_older_pages) = (Some(Instant::now()), false);
+            state.is_expired()
+        };
+        // The kernel fills the pages of a mapping without asking for attributes.
+        if is_expired {
+            self.update_attributes(&file.inode).await?;
+        }
         self.with_current_revision(file, || self.read_known(file, span)).await
     }
 

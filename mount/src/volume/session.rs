@@ -146,7 +146,7 @@ impl Volume {
 
     /// Stores a file before its locks change. Fails unless its changes are stored or dropped.
     pub(super) async fn store_locked(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
-        if !inode.state.lock().has_changes() || inode.state.lock().withholds_truncation() {
+        if !inode.state.lock().has_changes() {
             return Ok(());
         }
         let stored = self.store(inode, inode.lock().await).await.map(drop);
@@ -154,8 +154,8 @@ impl Volume {
         if inode.state.lock().has_changes() { stored } else { Ok(()) }
     }
 
-    /// Stores what must not reach the cluster after the released locks of a file: its changes, and those of unlocked files that
-    /// were made under some lock and wait for a retry. Also waits for interrupted changes of names.
+    /// Stores what must not reach the cluster after the released locks of a file: its changes, and those of other files that
+    /// were made under some lock. Also waits for interrupted changes of names.
     pub(super) async fn store_before_release(self: &Arc<Self>, file: &ClaimedFile) -> Result<(), Errno> {
         if self.claims.table.lock().state(file.id) != ClaimState::Released {
             return Ok(());
@@ -166,11 +166,14 @@ impl Volume {
         }
         self.store_locked(&file.inode).await?;
         for inode in self.changed_files() {
-            let (id, is_late) = {
+            let (id, is_guarded, has_failed) = {
                 let state = inode.state.lock();
-                (state.id, state.pending.session.is_some() && state.store_error().is_some())
+                // Only `close` and `fsync` publish a draft.
+                let is_guarded = state.pending.session.is_some() && !state.is_open_draft();
+                (state.id, is_guarded, state.store_error().is_some())
             };
-            if is_late && !self.claims.table.lock().knows(id) {
+            // A locked file that cannot be stored holds up only its own locks.
+            if is_guarded && !(has_failed && self.claims.table.lock().knows(id)) {
                 self.store_locked(&inode).await?;
             }
         }

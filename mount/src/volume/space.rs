@@ -1,14 +1,16 @@
-//! Finds out whether the cluster is full, so that writes fail instead of waiting.
+//! Finds out whether the cluster can store a write, so that the write fails, and not only a later `close`.
 
 use super::Volume;
 use crate::error::{StoreError, errno};
 use crate::inode::Inode;
 use crate::interface::SpaceUse;
-use crate::limit::{METADATA_FULL_TIME, SPACE_CHECK_INTERVAL};
-use dfs_client::ClientError;
+use crate::limit::{METADATA_FULL_TIME, ROOM_WAIT_MAX, SPACE_CHECK_INTERVAL};
+use crate::state::{InodeState, KnownRoom, Life, Naming, is_scarce};
+use dfs_client::{ClientError, ErrorKind, FileTarget, InodeId, Right};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Space, UploadTarget};
+use dfs_core::wire::metadata::{QuotaAmount, QuotaKind, Space, UploadTarget};
 use rustix::io::Errno;
+use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 /// What the mount has last seen of the space in the cluster.
@@ -26,6 +28,98 @@ impl Volume {
             self.request_space(inode).await.map_err(errno)?;
         self.known_space.lock().are_nodes_full |= are_nodes_full || free_bytes == 0;
         Ok(SpaceUse { total_bytes, free_bytes, files, free_files })
+    }
+
+    /// Finds out whether `bytes` more bytes of a file can wait. Fails if the cluster would refuse any write to it. The caller must
+    /// not hold its lock.
+    pub(super) async fn check_write(self: &Arc<Self>, inode: &Arc<Inode>, bytes: u64) -> Result<(), Errno> {
+        let has_room = || inode.state.lock().has_room(bytes, &self.room);
+        let is_known = inode.state.lock().knows_room(Instant::now());
+        if is_known && has_room() && write_refusal(&inode.state.lock()).is_none() {
+            return Ok(());
+        }
+        tokio::try_join!(biased; self.check_writable(inode), self.update_room(inode))?;
+        if has_room() {
+            return Ok(());
+        }
+        // Writes that have succeeded get the rest of a quota first. The handles of their files get the errors.
+        let mut earlier = self.changed_files();
+        earlier.retain(|other| {
+            let state = other.state.lock();
+            let can_store = !state.life.is_versioned() && state.life.naming() != Naming::Absent;
+            can_store && state.store_error().is_none() && (state.pending.room.is_some() || other.id == inode.id)
+        });
+        for other in &earlier {
+            drop(self.store_early(other, other.lock().await).await);
+        }
+        if earlier.is_empty() { Ok(()) } else { self.update_room(inode).await }
+    }
+
+    /// Stores a file that was just created in `directory` if a quota may have no room for it.
+    pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let room = self.room_in(directory).await?;
+        let lock = inode.lock().await;
+        let has_room = {
+            let mut state = inode.state.lock();
+            state.room = room;
+            let has_room = state.has_room(0, &self.room);
+            state.take_room(&self.room);
+            state.room = None;
+            has_room
+        };
+        if has_room { Ok(()) } else { self.store_early(inode, lock).await.map(drop) }
+    }
+
+    /// Returns the room for new files in a directory. It can be a second old.
+    pub(super) async fn room_in(&self, directory: &Inode) -> Result<Option<KnownRoom>, Errno> {
+        if !directory.state.lock().knows_room(Instant::now()) {
+            self.update_room(directory).await?;
+        }
+        Ok(directory.state.lock().room)
+    }
+
+    /// Fails if the cluster reports that the file cannot be written. Asks only if what the mount knows is old, or says so.
+    async fn check_writable(&self, inode: &Inode) -> Result<(), Errno> {
+        let must_ask = {
+            let state = inode.state.lock();
+            matches!(state.life, Life::Stored(_)) && state.needs_refresh(Instant::now())
+                || write_refusal(&state).is_some()
+        };
+        if !must_ask {
+            return Ok(());
+        }
+        match self.world.scope.timeout(ROOM_WAIT_MAX, Box::pin(self.refresh(inode))).await {
+            Ok(Ok(_)) => write_refusal(&inode.state.lock()).map_or(Ok(()), Err),
+            Ok(Err(Errno::ACCESS)) => Err(Errno::ACCESS),
+            Ok(Err(_)) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Asks for the room in the quotas above an inode. Without a reply it counts as unlimited, so that writes outlast an outage.
+    async fn update_room(&self, inode: &Inode) -> Result<(), Errno> {
+        let settled = self.room.settled();
+        let free = match self.world.scope.timeout(ROOM_WAIT_MAX, Box::pin(self.request_room(inode))).await {
+            Ok(Ok(free)) => free,
+            Ok(Err(error)) if error.kind() == ErrorKind::Denied => return Err(Errno::ACCESS),
+            Ok(Err(_)) | Err(_) => KnownRoom::UNLIMITED,
+        };
+        inode.state.lock().room = Some(KnownRoom::new(free, settled, Instant::now()));
+        Ok(())
+    }
+
+    async fn request_room(&self, inode: &Inode) -> Result<QuotaAmount, ClientError> {
+        let space = self.request_space(inode).await?;
+        self.known_space.lock().are_nodes_full = space.are_nodes_full;
+        let free = QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
+        if !is_scarce(free) {
+            return Ok(free);
+        }
+        // The free space also falls while storage nodes are away. Only the right `list` shows the quotas themselves.
+        let Ok(usage) = self.client.tree().usage(FileTarget::Inode(charged_inode(inode))).await else {
+            return Ok(free);
+        };
+        let room = |kind| usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX);
+        Ok(QuotaAmount { bytes: room(QuotaKind::Bytes), files: room(QuotaKind::Files) })
     }
 
     /// Returns true if the mount has seen the cluster full, and it still has no room for a file. Usually needs no request.
@@ -80,11 +174,27 @@ impl Volume {
     }
 
     async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
-        // The cluster does not know a new file yet.
-        let target = match inode.state.lock().upload_target() {
-            UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
-            UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
-        };
-        self.client.tree().space(target).await
+        self.client.tree().space(charged_inode(inode)).await
+    }
+}
+
+/// Returns the inode whose quotas apply to a file. The cluster does not know a new file yet.
+fn charged_inode(inode: &Inode) -> InodeId {
+    match inode.state.lock().upload_target() {
+        UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
+    }
+}
+
+/// Returns why the cluster would refuse a write to a stored file, according to its last reply.
+fn write_refusal(state: &InodeState) -> Option<Errno> {
+    if !matches!(state.life, Life::Stored(_)) {
+        None
+    } else if state.is_gone {
+        Some(Errno::STALE)
+    } else if !state.rights.has(Right::Write) {
+        Some(Errno::ACCESS)
+    } else {
+        state.is_sealed.then_some(Errno::PERM)
     }
 }

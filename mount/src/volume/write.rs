@@ -1,13 +1,19 @@
 //! Takes writes, truncations and holes. Written bytes go into a running upload, into memory or into a temporary file.
+//!
+//! Only written bytes wait for a later commit. Truncations and holes wait only in files that no other machine can change.
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
-use crate::error::errno;
+use crate::error::{StoreError, errno};
 use crate::inode::{Inode, WriteLock};
+use crate::interface::WriteOrigin;
 use crate::limit::{DIRTY_RANGES_MAX, REQUEST_BYTES_MAX, SPILLED_BYTES_MAX, WRITE_OVERHEAD_BYTES};
+use crate::state::{Author, InodeState, Life, OnFailure};
 use crate::written_bytes::{WrittenBytes, temporary_file_errno};
 use bytes::Bytes;
 use dfs_core::limit::EDITED_FILE_BYTES_MAX;
+use dfs_core::time::FileTime;
+use dfs_core::wire::metadata::{AttributeChange, FileType};
 use rustix::io::Errno;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -33,6 +39,27 @@ impl AsRef<[u8]> for CountedBytes {
     }
 }
 
+/// A change of a file that writes no bytes.
+enum Reshaping {
+    Truncate(u64, AttributeChange),
+    /// Makes the file at least this long.
+    Extend(u64),
+    Hole(Range<u64>),
+}
+
+impl Reshaping {
+    fn apply(self, state: &mut InodeState, now: FileTime) {
+        match self {
+            Reshaping::Truncate(size, attributes) => {
+                state.handle_truncate(size, now);
+                state.handle_attributes(attributes, now);
+            }
+            Reshaping::Extend(size) => state.handle_extend(size, now),
+            Reshaping::Hole(range) => state.handle_hole(range, now),
+        }
+    }
+}
+
 impl Volume {
     /// Writes at least one byte. For an append, `offset` is the size that the kernel knows.
     pub async fn write(
@@ -40,28 +67,41 @@ impl Volume {
         file: &OpenFile,
         offset: u64,
         bytes: WrittenBytes,
-        is_append: bool,
+        origin: WriteOrigin,
+        author: Author,
     ) -> Result<(), Errno> {
-        let inode = &file.inode;
+        let (inode, length) = (&file.inode, bytes.len() as u64);
+        let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
         let start = || if is_append { inode.state.lock().size() } else { offset };
-        let lock = inode.lock().await;
+        // No program may be left to get the error for the pages of a mapping. A symbolic link is stored by its own call.
+        let can_refuse = origin != WriteOrigin::Mapping && inode.state.lock().attributes.file_type == FileType::Regular;
+        if can_refuse {
+            file.check()?;
+            self.check_write(inode, length).await?;
+        }
+        let mut lock = inode.lock().await;
         file.check()?;
-        // No program may be left to get the error for the pages of a mapping, so they are kept.
-        if !file.is_mapped.load(Ordering::Relaxed) && self.lacks_room(inode).await {
-            inode.state.lock().pending.has_lacked_room = true;
+        if can_refuse && self.lacks_room(inode).await {
+            // The draft would become a version that lacks these bytes.
+            if matches!(inode.state.lock().life, Life::Draft(_)) {
+                self.drop_changes(inode, &mut lock, StoreError::Final(Errno::NOSPC));
+            }
             return Err(Errno::NOSPC);
         }
-        // If this write loses earlier ones, its error reports that.
-        let report = |_: &Errno| _ = file.check();
+        let can_wait = !can_refuse || inode.state.lock().has_room(length, &self.room);
+        let is_versioned = inode.state.lock().life.is_versioned();
+        if !can_wait && !is_versioned {
+            lock = self.store_early(inode, lock).await?;
+        }
         let is_in_order = {
             let start = start();
             inode.state.lock().pending.dirty.continues_at(start)
         };
-        let mut lock = self.prepare_change(inode, lock, is_append, is_in_order).await.inspect_err(report)?;
-        let range = start()..start() + bytes.len() as u64;
+        let mut lock = self.prepare_change(inode, lock, is_append, is_in_order).await?;
+        let range = start()..start() + length;
         check_size(range.end)?;
         let base = inode.state.lock().file().cloned();
-        if lock.is_none() {
+        if lock.is_none() && can_wait {
             *lock = self.start_stream(inode, range.start);
         }
         let place = match &*lock {
@@ -75,19 +115,28 @@ impl Volume {
             },
         };
         let Some(place) = place else {
-            return self.store_early(inode, lock).await.and(Err(Errno::IO)).inspect_err(report);
+            return self.store_early(inode, lock).await.and(Err(Errno::IO));
         };
-        let mut state = inode.state.lock();
-        if let Some(base) = base.filter(|_| is_append && !state.has_changes() && state.size() != range.start) {
-            // A lookup has found appends of others during the wait. The commit puts these bytes after them.
-            state.set_content(base);
-            state.doubt_until(Instant::now());
+        {
+            let mut state = inode.state.lock();
+            if let Some(base) = base.filter(|_| is_append && !state.has_changes() && state.size() != range.start) {
+                // A lookup has found appends of others during the wait. The commit puts these bytes after them.
+                state.set_content(base);
+                state.doubt_until(Instant::now());
+            }
+            state.generation += u64::from(file.is_direct || range.start != offset);
+            let is_largest = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
+            state.pending.is_within_append =
+                is_append && (is_largest || !file.is_direct && range.end % PAGE_BYTES == 0);
+            state.handle_write(range, place, is_append, self.now());
+            state.handle_author(author);
+            state.take_room(&self.room);
+            if can_wait {
+                return Ok(());
+            }
+            state.pending.on_failure = if is_versioned { OnFailure::Lose } else { OnFailure::Undo };
         }
-        state.generation += u64::from(file.is_direct || range.start != offset);
-        let is_largest = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
-        state.pending.is_within_append = is_append && (is_largest || !file.is_direct && range.end % PAGE_BYTES == 0);
-        state.handle_write(range, place, is_append, self.now());
-        Ok(())
+        self.store_early(inode, lock).await.map(drop)
     }
 
     async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {
@@ -143,36 +192,71 @@ impl Volume {
         inode: &Arc<Inode>,
         lock: WriteLock,
         size: u64,
-    ) -> Result<WriteLock, Errno> {
+        attributes: AttributeChange,
+        author: Author,
+    ) -> Result<(), Errno> {
         check_size(size)?;
-        let keeps_all = size >= inode.state.lock().size();
-        let lock = self.prepare_change(inode, lock, false, keeps_all).await?;
-        inode.state.lock().handle_truncate(size, self.now());
-        Ok(lock)
+        // Many programs empty the file that they have just created. That needs no commit while no other machine has the name.
+        let changes_nothing = size == 0 && attributes.mode.is_none() && inode.state.lock().size() == 0;
+        if changes_nothing && self.check_new_name(inode).await {
+            return Ok(());
+        }
+        self.reshape(inode, lock, Reshaping::Truncate(size, attributes), author).await
     }
 
     /// Makes a file at least `size` bytes long.
-    pub async fn extend(self: &Arc<Self>, file: &OpenFile, size: u64) -> Result<(), Errno> {
+    pub async fn extend(self: &Arc<Self>, file: &OpenFile, size: u64, author: Author) -> Result<(), Errno> {
         let lock = file.inode.lock().await;
         file.check().and(check_size(size))?;
-        if size > file.inode.state.lock().size() {
-            let _lock = self.prepare_change(&file.inode, lock, false, true).await?;
-            file.inode.state.lock().handle_extend(size, self.now());
-        }
-        Ok(())
+        self.reshape(&file.inode, lock, Reshaping::Extend(size), author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
-    pub async fn punch_hole(self: &Arc<Self>, file: &OpenFile, range: Range<u64>) -> Result<(), Errno> {
+    pub async fn punch_hole(self: &Arc<Self>, file: &OpenFile, range: Range<u64>, author: Author) -> Result<(), Errno> {
         let lock = file.inode.lock().await;
         file.check()?;
-        let _lock = self.prepare_change(&file.inode, lock, false, false).await?;
-        let mut state = file.inode.state.lock();
-        let range = range.start..range.end.min(state.size());
-        if !range.is_empty() {
-            state.handle_write(range, DirtyBytes::Zero, false, self.now());
+        if range.is_empty() { Ok(()) } else { self.reshape(&file.inode, lock, Reshaping::Hole(range), author).await }
+    }
+
+    /// Makes a change that writes no bytes. If other machines can change the file, it is committed now or never.
+    async fn reshape(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        mut lock: WriteLock,
+        change: Reshaping,
+        author: Author,
+    ) -> Result<(), Errno> {
+        if self.is_stopping() {
+            return Err(Errno::ROFS);
         }
-        Ok(())
+        if !inode.state.lock().life.is_shared() {
+            let keeps_all = match change {
+                Reshaping::Truncate(size, _) => size >= inode.state.lock().size(),
+                Reshaping::Extend(_) => true,
+                Reshaping::Hole(_) => false,
+            };
+            lock = self.prepare_change(inode, lock, false, keeps_all).await?;
+        }
+        if !inode.state.lock().life.is_shared() {
+            let mut state = inode.state.lock();
+            change.apply(&mut state, self.now());
+            state.handle_author(author);
+            return Ok(());
+        }
+        // Emptying a file also works if its written bytes cannot be stored.
+        let drops_writes =
+            matches!(change, Reshaping::Truncate(0, _)) && lock.is_none() && !inode.state.lock().is_frozen();
+        if !drops_writes {
+            lock = self.store_early(inode, lock).await?;
+        }
+        {
+            let mut state = inode.state.lock();
+            let on_failure = if state.has_changes() { OnFailure::Lose } else { OnFailure::Undo };
+            change.apply(&mut state, self.now());
+            state.handle_author(author);
+            state.pending.on_failure = on_failure;
+        }
+        self.store_early(inode, lock).await.map(drop)
     }
 }
 

@@ -81,11 +81,13 @@ impl Volume {
         cause: StoreError,
         progress: StoreProgress,
     ) {
+        if inode.state.lock().can_undo(cause.into()) {
+            return inode.state.lock().discard_changes(Instant::now());
+        }
         let (is_kept, has_failed_before) = {
             let failed = self.failed.lock();
             let stays_closed = failed.kept.contains_key(&inode.id) && failed.kept.len() <= KEPT_FILES_MAX;
             let mut state = inode.state.lock();
-            // The change of a failed call without a handle, such as truncate(2), must not take effect later.
             let is_needed =
                 state.handles > 0 || stays_closed && (state.links > 0 || matches!(state.life, Life::Draft(_)));
             let has_failed_before = state.store_error().is_some();
@@ -100,11 +102,11 @@ impl Volume {
         }
     }
 
-    /// Drops the pending changes of a file. Each of its handles fails once, and so does its next `fsync`.
+    /// Drops the pending changes of a file. Its handles fail until they are closed, and so does its next `fsync`.
     pub(super) fn drop_changes(&self, inode: &Inode, lock: &mut WriteLock, cause: StoreError) {
         let error = Errno::from(cause);
-        // Nothing is lost if another machine was the first to create a lock file.
-        if error != Errno::EXIST || inode.state.lock().size() > 0 {
+        // Nothing is lost if another machine was the first to create a lock file, or if a quota has no room for an empty file.
+        if !matches!(error, Errno::EXIST | Errno::DQUOT) || inode.state.lock().size() > 0 {
             tracing::error!(file = inode.describe(), cause = %std::io::Error::from(error), "the changes of a file are lost");
         }
         lock.take();

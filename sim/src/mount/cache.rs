@@ -3,6 +3,7 @@
 //! Everything stays for as long as the file system allows, which is the hardest case for it.
 
 use dfs_core::range::FileSpan;
+use dfs_core::time::FileTime;
 use dfs_mount::{Attributes, Entry, InodeNumber, KernelCache};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -21,11 +22,16 @@ pub struct Caches {
     pub inodes: BTreeMap<InodeNumber, CachedInode>,
     /// The inode of each name in a directory, and until when that is valid.
     pub names: BTreeMap<(InodeNumber, String), (InodeNumber, Instant)>,
+    /// How often the file system has dropped attributes. Linux calls it `attr_version`.
+    pub version: u64,
 }
 
 #[derive(Default)]
 pub struct CachedInode {
     pub size: u64,
+    modified: Option<FileTime>,
+    /// [`Caches::version`] when the file system last dropped the attributes.
+    dropped_at: u64,
     /// Until when the attributes are valid.
     pub valid_until: Option<Instant>,
     /// Whole pages by their numbers. Bytes beyond the end of the file are zero.
@@ -43,10 +49,27 @@ impl Caches {
         self.inodes.entry(number).or_default()
     }
 
+    /// Takes over attributes that were requested at the version `asked`. Like Linux, ignores them if they were dropped since.
+    pub fn update(&mut self, attributes: &Attributes, valid: Duration, asked: u64) {
+        let inode = self.inode(attributes.number);
+        if inode.dropped_at <= asked {
+            // This is `FUSE_AUTO_INVAL_DATA`.
+            if inode.modified != Some(attributes.modified) {
+                inode.pages.clear();
+            }
+            inode.set_attributes(attributes, valid);
+        }
+    }
+
     pub fn enter(&mut self, directory: InodeNumber, name: &str, entry: &Entry) -> InodeNumber {
+        self.enter_found(directory, name, entry, self.version)
+    }
+
+    /// Takes over an entry that was requested at the version `asked`.
+    pub fn enter_found(&mut self, directory: InodeNumber, name: &str, entry: &Entry, asked: u64) -> InodeNumber {
         let number = entry.attributes.number;
         self.inode(number).entries += 1;
-        self.inode(number).update(&entry.attributes, entry.attributes_valid);
+        self.update(&entry.attributes, entry.attributes_valid, asked);
         self.names.insert((directory, name.to_owned()), (number, Instant::now() + entry.name_valid));
         number
     }
@@ -62,11 +85,12 @@ impl CachedInode {
         self.valid_until > Some(Instant::now())
     }
 
-    /// Like Linux, drops the pages only if the size has changed.
-    pub fn update(&mut self, attributes: &Attributes, valid: Duration) {
+    /// Takes over the reply to a change of attributes. Like Linux, drops the pages only if the size has changed.
+    pub fn set_attributes(&mut self, attributes: &Attributes, valid: Duration) {
         if attributes.size != self.size {
             self.pages.clear();
         }
+        self.modified = Some(attributes.modified);
         (self.size, self.valid_until) = (attributes.size, Some(Instant::now() + valid));
     }
 
@@ -97,13 +121,23 @@ pub fn pages_of(range: &Range<u64>) -> Range<u64> {
 }
 
 impl KernelCache for SharedCaches {
+    fn drop_attributes(&self, inode: InodeNumber) {
+        let Caches { inodes, version, .. } = &mut *self.0.lock();
+        *version += 1;
+        if let Some(inode) = inodes.get_mut(&inode) {
+            (inode.valid_until, inode.dropped_at) = (None, *version);
+        }
+    }
+
     fn drop_content(&self, inode: InodeNumber) {
+        self.drop_attributes(inode);
         if let Some(inode) = self.0.lock().inodes.get_mut(&inode) {
-            (inode.pages, inode.valid_until, inode.drops) = (BTreeMap::new(), None, inode.drops + 1);
+            (inode.pages, inode.drops) = (BTreeMap::new(), inode.drops + 1);
         }
     }
 
     fn drop_pages(&self, inode: InodeNumber, span: FileSpan) {
+        self.drop_attributes(inode);
         if let Some(inode) = self.0.lock().inodes.get_mut(&inode) {
             inode.pages.retain(|number, _| !pages_of(&span.range()).contains(number));
         }

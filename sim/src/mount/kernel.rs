@@ -1,8 +1,8 @@
 //! Turns system calls into the requests that Linux sends to a FUSE file system, for one process. A [`Program`] shares the
 //! caches with other processes.
 //!
-//! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and without a write-back cache. Deliberately
-//! absent: permissions, symbolic links and mappings.
+//! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and `FUSE_AUTO_INVAL_DATA`, and without a write-back
+//! cache. Deliberately absent: permissions, symbolic links and mappings.
 
 mod program;
 
@@ -160,8 +160,9 @@ impl Kernel {
             return Ok(cached);
         }
         self.caches().names.remove(&(directory, name.to_owned()));
+        let asked = self.caches().version;
         match self.files.look_up(directory, name.as_ref()).await {
-            Ok(entry) => Ok(Some(self.caches().enter(directory, name, &entry))),
+            Ok(entry) => Ok(Some(self.caches().enter_found(directory, name, &entry, asked))),
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error),
         }
@@ -170,8 +171,9 @@ impl Kernel {
     /// Returns the size of an inode. Asks for its attributes if they are too old.
     async fn size(&self, inode: InodeNumber) -> Result<u64, Errno> {
         if !self.caches().inode(inode).is_valid() {
+            let asked = self.caches().version;
             let attributes = self.files.attributes(inode).await?;
-            self.caches().inode(inode).update(&attributes, attributes.valid);
+            self.caches().update(&attributes, attributes.valid, asked);
         }
         Ok(self.caches().inode(inode).size)
     }
@@ -299,9 +301,7 @@ impl Kernel {
     }
 
     async fn read(&self, file: OpenFile, range: Range<u64>) -> Result<Bytes, Errno> {
-        if range.end > self.caches().inode(file.inode).size {
-            self.size(file.inode).await?;
-        }
+        self.size(file.inode).await?;
         let mut bytes = Vec::new();
         loop {
             let position = range.start + bytes.len() as u64;
@@ -325,26 +325,41 @@ impl Kernel {
         }
     }
 
-    async fn write(&self, file: OpenFile, mut offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+    /// Writes as a program does: it repeats the call for the rest after a short count.
+    async fn write(&self, file: OpenFile, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
+        let mut written = 0;
+        while written < bytes.len() {
+            written += self.write_once(file, offset + written as u64, &bytes[written..]).await?;
+        }
+        Ok(())
+    }
+
+    /// One write(2). Like Linux, splits it into requests, and turns the error of a later one into a short count.
+    async fn write_once(&self, file: OpenFile, mut offset: u64, bytes: &[u8]) -> Result<usize, Errno> {
         if file.access.has(libc::O_APPEND) {
             if !file.opened.is_direct {
                 self.size(file.inode).await?;
             }
             offset = self.caches().inode(file.inode).size;
         }
+        let mut written = 0;
         for part in bytes.chunks(REQUEST_BYTES as usize) {
+            let range = offset..offset + part.len() as u64;
             if !file.opened.is_direct {
                 self.caches().inode(file.inode).overwrite(offset, part);
             }
-            self.files
-                .write(file.opened.handle, offset, part.to_vec().into(), WriteOrigin::Call(file.access.0))
-                .await?;
-            offset += part.len() as u64;
+            let origin = WriteOrigin::Call(file.access.0);
+            let result = self.files.write(file.opened.handle, offset, part.to_vec().into(), origin).await;
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
+            if let Err(error) = result {
+                cached.pages.retain(|number, _| !pages_of(&range).contains(number));
+                return if written == 0 { Err(error) } else { Ok(written) };
+            }
+            (offset, written) = (range.end, written + part.len());
             (cached.size, cached.valid_until) = (cached.size.max(offset), None);
         }
-        Ok(())
+        Ok(written)
     }
 
     async fn write_file(&mut self, path: &str, access: Access, bytes: &[u8]) -> Result<(), Errno> {
@@ -355,8 +370,12 @@ impl Kernel {
 
     async fn truncate(&self, file: OpenFile, size: u64) -> Result<(), Errno> {
         let request = AttributeRequest { size: Some(size), handle: Some(file.opened.handle), ..Default::default() };
+        self.set_attributes(file, request).await
+    }
+
+    async fn set_attributes(&self, file: OpenFile, request: AttributeRequest) -> Result<(), Errno> {
         let attributes = self.files.set_attributes(file.inode, request).await?;
-        self.caches().inode(file.inode).update(&attributes, attributes.valid);
+        self.caches().inode(file.inode).set_attributes(&attributes, attributes.valid);
         Ok(())
     }
 

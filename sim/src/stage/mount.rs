@@ -1,8 +1,10 @@
 //! Steps of programs that use two mounts and the plain client on one tree.
 
-use super::Stage;
-use crate::mount::{Call, Door, Reply, SharedTree};
-use dfs_mount::Errno;
+use super::{Stage, require};
+use crate::mount::{Call, Descriptor, Door, Program, Reply, SharedTree, change_one_file};
+use dfs_client::{FileName, InodeId};
+use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, Versioning};
+use dfs_mount::{AttributeRequest, Errno};
 
 impl<'s> Stage<'s> {
     /// Mounts a directory on the machines of the users 1 and 2. No call may fail because of a fault.
@@ -32,6 +34,63 @@ impl<'s> Stage<'s> {
             Ok(())
         };
         self.step(format_args!("{count} random calls"), calls).await;
+    }
+
+    /// Lets programs in two mounts change each of this many files in random turns.
+    pub async fn change_files_in_turns(&self, files: u64, turns: u64) {
+        let (mut programs, mut random) = (self.start_programs().await, self.cluster().fork_random());
+        for name in (0..files).map(|number| format!("file-{number}")) {
+            let changes = change_one_file(&mut programs, &name, turns, &mut random);
+            self.step(format_args!("two mounts change {name}"), changes).await;
+        }
+    }
+
+    /// Sets the quota of the directory that programs have mounted.
+    pub async fn limit_programs(&self, quota: Quota) {
+        let set = async { Ok(self.observer().tree().set_quota(FileName::new("shared")?, quota).await?) };
+        self.step(format_args!("set {quota:?}"), set).await;
+    }
+
+    /// Makes the directory that programs have mounted a bucket with versioning. Returns its id.
+    pub async fn keep_versions_of_programs(&self) -> InodeId {
+        let enable = async {
+            let (client, owner) = (self.observer(), "owner");
+            client.users().add(owner, None).await?;
+            client.buckets().set_limit(owner, 1).await?;
+            let (name, owner, acl) = ("shared".parse()?, Some(owner.to_owned()), Default::default());
+            let request = CreateBucket { name, owner, adopts: true, has_locking: false, acl };
+            let bucket = client.buckets().create(&request).await?.directory;
+            client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
+            Ok(bucket)
+        };
+        self.step("make the mounted directory a bucket with versioning", enable).await
+    }
+
+    /// Requires that a bucket has this many versions and delete markers.
+    pub async fn expect_versions(&self, bucket: InodeId, count: usize) {
+        let counted = async {
+            let [prefix, delimiter, after] = Default::default();
+            let keys = KeySelection { bucket, prefix, delimiter, after, limit: 100 };
+            let found = self.observer().objects().list_versions(keys, None).await?.items.len();
+            require(found == count, || format!("{found} versions"))
+        };
+        self.step(format_args!("the bucket has {count} versions"), counted).await;
+    }
+
+    /// Sets the mode of an open file.
+    pub async fn change_mode(&self, program: &Program<'s>, descriptor: Descriptor, mode: u32) {
+        let request = AttributeRequest { mode: Some(mode), ..AttributeRequest::default() };
+        let change = async { Ok(program.set_attributes(descriptor, request).await?) };
+        self.step(format_args!("chmod {mode:o}"), change).await;
+    }
+
+    /// Requires that a file has this mode.
+    pub async fn expect_mode(&self, program: &Program<'s>, name: &str, mode: u16) {
+        let check = async {
+            let found = program.stat(name).await?.mode;
+            require(found == mode, || format!("{found:o}"))
+        };
+        self.step(format_args!("{name} has the mode {mode:o}"), check).await;
     }
 
     /// Reads the whole tree through every door, and unmounts it.

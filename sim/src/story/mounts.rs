@@ -1,19 +1,25 @@
 //! Stories about two mounts and the plain client on one tree.
 
-use super::{Stage, Story, story};
+use super::{Stage, Story, mib, story};
 use crate::fault::FaultKind::Crash;
 use crate::mount::Access;
 use crate::mount::Call::{
-    AppendFile, ChangeDirectory, Close, Identify, Link, List, MakeDirectory, Open, Read, ReadFile, Rename, Unlink,
-    Write, WriteFile,
+    AppendFile, ChangeDirectory, Close, Identify, Link, List, MakeDirectory, Open, Read, ReadFile, Rename, Sync,
+    Truncate, Unlink, Write, WriteFile,
 };
 use crate::mount::Door::{Client, MountA, MountB};
 use crate::stage::Nodes::{Leader, Storage};
+use dfs_core::wire::metadata::Quota;
+use dfs_mount::Errno;
 
 pub(super) fn all() -> Vec<Story> {
     vec![
         story("two-mounts", 1, 3, two_mounts)
             .shows("Two mounts and the plain client see one file system, with close-to-open consistency."),
+        story("two-mounts-one-file", 1, 3, one_file)
+            .shows("Two mounts that change one open file in turns get the results of one local disk."),
+        story("mount-in-versioned-bucket", 1, 3, in_versioned_bucket)
+            .shows("A file that a program writes in a bucket with versioning becomes one whole version, or none."),
         story("mounts-outlive-nodes", 3, 4, outlive_nodes)
             .shows("Programs in mounts do not notice the death of the leader or of a storage node."),
         story("directory-swapped", 1, 3, directory_swapped)
@@ -32,6 +38,46 @@ async fn two_mounts(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call_at_random(&mut tree, 1_500).await;
     stage.unmount(tree).await;
+}
+
+async fn one_file(stage: &Stage<'_>) {
+    stage.change_files_in_turns(12, 50).await;
+}
+
+async fn in_versioned_bucket(stage: &Stage<'_>) {
+    let [mut a, mut b] = stage.start_programs().await;
+    let (bucket, read) = (stage.keep_versions_of_programs().await, || ReadFile("file".into()));
+    let rewrite = || Open(1, "file".into(), Access::REWRITE);
+    stage.execute(&mut a, [WriteFile("file".into(), "old".into())]).await;
+    stage.expect_error(&mut a, [Open(1, "file".into(), Access::UPDATE)], Errno::PERM).await;
+
+    // The write at the start ends the running upload, so the draft is staged.
+    let large = Write(1, 0, vec![1; mib(5) as usize].into());
+    stage.execute(&mut a, [rewrite(), large, Write(1, 0, "new".into()), Truncate(1, 3)]).await;
+    stage.change_mode(&a, 1, 0o666).await;
+    stage.expect_text(&mut b, read(), "old").await;
+    stage.execute(&mut b, [Open(1, "file".into(), Access::READ)]).await;
+    stage.change_mode(&b, 1, 0o600).await;
+    stage.execute(&mut a, [Sync(1)]).await;
+    stage.expect_text(&mut b, read(), "new").await;
+    stage.expect_mode(&b, "file", 0o600).await;
+    stage.execute(&mut a, [Write(1, 3, "er".into())]).await;
+    stage.change_mode(&a, 1, 0o640).await;
+    stage.execute(&mut a, [Close(1)]).await;
+    stage.expect_mode(&b, "file", 0o640).await;
+
+    let unlinked =
+        [Open(1, "gone".into(), Access::REWRITE), Write(1, 0, "never".into()), Unlink("gone".into()), Close(1)];
+    stage.execute(&mut a, unlinked).await;
+    stage.limit_programs(Quota { bytes: Some(20), files: None }).await;
+    stage.execute(&mut a, [rewrite(), Write(1, 0, "fits".into())]).await;
+    for call in [Write(1, 4, "but this does not".into()), Close(1)] {
+        stage.expect_error(&mut a, [call], Errno::DQUOT).await;
+    }
+    for program in [&mut a, &mut b] {
+        stage.expect_text(program, read(), "newer").await;
+    }
+    stage.expect_versions(bucket, 3).await;
 }
 
 async fn outlive_nodes(stage: &Stage<'_>) {

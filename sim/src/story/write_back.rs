@@ -2,10 +2,13 @@
 
 use super::{Stage, Story, story};
 use crate::fault::FaultKind::{Crash, FullDisk};
-use crate::mount::Call::{Close, DropCaches, Idle, Kill, Open, Read, ReadFile, Sync, Write, WriteFile};
+use crate::mount::Call::{
+    AppendFile, Close, DropCaches, Idle, Kill, Open, Read, ReadFile, Sync, Truncate, Write, WriteFile,
+};
 use crate::mount::Door::{Client, MountA, MountB};
 use crate::mount::{Access, Reply};
 use crate::stage::Nodes::{AllMetadata, AllStorage};
+use dfs_core::wire::metadata::Quota;
 use dfs_mount::Errno;
 use std::time::Duration;
 
@@ -24,8 +27,15 @@ pub(super) fn all() -> Vec<Story> {
             .shows("Writes in a mount fail once it has seen that the metadata is full, until there is room."),
         story("mount-misses-reply", 1, 3, misses_reply)
             .shows("A mount that retries an append whose reply was lost does not append twice."),
-        story("mount-loses-bytes", 1, 3, loses_bytes)
-            .shows("If a mount must drop bytes, every open handle fails once, and so does the next fsync."),
+        story("mount-loses-bytes", 1, 3, loses_bytes).shows(
+            "If a mount must drop bytes, every open handle fails until it is closed, and so does the next fsync.",
+        ),
+        story("mount-splits-write", 1, 3, splits_write)
+            .shows("A program learns of bytes that are lost during a write which the kernel has split."),
+        story("mount-in-full-quota", 1, 3, in_full_quota)
+            .shows("A write that exceeds a quota fails itself, and the writes before it are stored."),
+        story("truncation-fails", 1, 3, truncation_fails)
+            .shows("A truncation that has failed does not take effect later."),
     ]
 }
 
@@ -67,7 +77,7 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
     stage.inject(FullDisk, AllMetadata).await;
     stage.wait(OUTAGE).await;
     stage.call(&mut tree, MountA, [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "kept".into())]).await;
-    for call in [Sync(1), Write(1, 0, "refused".into()), WriteFile("/conf".into(), "new".into())] {
+    for call in [Sync(1), Write(1, 0, "refused".into()), AppendFile("/conf".into(), "new".into())] {
         stage.call_aside(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
     }
     stage.call(&mut tree, MountA, [ReadFile("/conf".into())]).await;
@@ -99,21 +109,65 @@ async fn misses_reply(stage: &Stage<'_>) {
 async fn loses_bytes(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [WriteFile("/table".into(), "old".into())]).await;
-    stage.call(&mut tree, MountA, [Open(1, "/table".into(), Access::UPDATE)]).await;
     let (done, failed) = (Ok(Reply::Done), Err(Errno::IO));
-    stage.call_aside(&mut tree, MountA, Open(2, "/table".into(), Access::UPDATE), done.clone()).await;
+    for descriptor in [1, 2] {
+        stage.call_aside(&mut tree, MountA, Open(descriptor, "/table".into(), Access::UPDATE), done.clone()).await;
+    }
     stage.inject(Crash, AllStorage).await;
     let streamed = Write(2, 3, tree.new_content(STREAM_BYTES));
     stage.call_aside(&mut tree, MountA, streamed, done).await;
     stage.wait(OUTAGE).await;
     stage.recover(AllStorage).await;
     stage.until_whole().await;
-    for call in [Close(2), Write(1, 0, "n".into())] {
+    for call in [Close(2), Write(1, 0, "n".into()), Write(1, 0, "n".into()), Close(1)] {
         stage.call_aside(&mut tree, MountA, call, failed.clone()).await;
     }
-    let reopen = [Write(1, 0, "n".into()), Close(1), DropCaches, Open(3, "/table".into(), Access::UPDATE)];
+    let reopen = [DropCaches, Open(3, "/table".into(), Access::UPDATE), Write(3, 0, "n".into())];
     stage.call(&mut tree, MountA, reopen).await;
     stage.call_aside(&mut tree, MountA, Sync(3), failed).await;
     stage.call(&mut tree, MountA, [Sync(3)]).await;
     stage.unmount(tree).await;
+}
+
+/// The write is larger than what an upload keeps in memory. So it still runs when the upload fails.
+async fn splits_write(stage: &Stage<'_>) {
+    let [mut a, _] = stage.start_programs().await;
+    stage.execute(&mut a, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+    stage.inject(Crash, AllStorage).await;
+    stage.expect_error(&mut a, [Write(1, 3, vec![1; 6 * STREAM_BYTES as usize].into())], Errno::IO).await;
+    stage.recover(AllStorage).await;
+    stage.until_whole().await;
+    stage.expect_error(&mut a, [Close(1)], Errno::IO).await;
+}
+
+async fn in_full_quota(stage: &Stage<'_>) {
+    let [mut a, mut b] = stage.start_programs().await;
+    let append = |descriptor, name: &str| Open(descriptor, name.into(), Access::APPEND);
+    stage.execute(&mut a, ["log", "other"].map(|name| WriteFile(name.into(), "12".into()))).await;
+    stage.limit_programs(Quota { bytes: Some(10), files: Some(2) }).await;
+    stage.execute(&mut a, [append(1, "log"), append(2, "other"), Write(1, 0, "3456".into())]).await;
+    // These bytes would fit without those that wait in the first file.
+    stage.expect_error(&mut a, [Write(2, 0, "345".into())], Errno::DQUOT).await;
+    stage.execute(&mut a, [Write(2, 0, "34".into()), Close(1), Close(2)]).await;
+
+    // The second mount has never seen the quota.
+    stage.execute(&mut b, [append(1, "log")]).await;
+    stage.expect_error(&mut b, [Write(1, 0, "7".into())], Errno::DQUOT).await;
+    stage.expect_error(&mut b, [append(2, "new")], Errno::DQUOT).await;
+    stage.execute(&mut b, [WriteFile("other".into(), "abc".into()), Write(1, 0, "7".into()), Close(1)]).await;
+    for (name, text) in [("log", "1234567"), ("other", "abc")] {
+        stage.expect_text(&mut a, ReadFile(name.into()), text).await;
+    }
+}
+
+async fn truncation_fails(stage: &Stage<'_>) {
+    let [mut a, mut b] = stage.start_programs().await;
+    stage.execute(&mut a, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+    stage.inject(Crash, AllMetadata).await;
+    stage.expect_error(&mut a, [Truncate(1, 0)], Errno::IO).await;
+    stage.recover(AllMetadata).await;
+    stage.execute(&mut b, [WriteFile("file".into(), "new".into())]).await;
+    stage.wait(OUTAGE).await;
+    stage.execute(&mut a, [Close(1)]).await;
+    stage.expect_text(&mut b, ReadFile("file".into()), "new").await;
 }

@@ -88,6 +88,7 @@ fn what_a_version_cannot_do_fails_at_once() {
         fails 'No locks available' perl -e 'open F, ">", "new"; flock F, 2 or die $!'
         $DFS quota $PREFIX --bytes 1MiB >/dev/null
         fails 'Disk quota exceeded' perl -e 'open F, ">", "file"; syswrite F, "a" x (2 << 20) or exit; close F or die $!'
+        fails 'Disk quota exceeded' bash -c 'printf %02000000d 0 >file'
         is kept cat file; is 'file new' eval 'ls | xargs'"#,
     );
     assert_eq!(versions(&s3, &mounted, "file"), [b"kept\n"]);

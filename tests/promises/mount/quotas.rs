@@ -20,3 +20,57 @@ fn a_quota_shows_in_df_and_refuses_writes_and_links_across_it() {
         dd if=/dev/urandom of=q/d bs=1M count=1 conv=fsync status=none"#,
     );
 }
+
+/// Shells ignore the errors of `close`.
+#[test]
+fn a_write_fails_itself_if_it_exceeds_a_quota() {
+    needs!();
+    Mounted::shared().run(
+        r#"mkdir q; echo precious >q/conf; : >q/log; exec 3>>q/log; full='Disk quota exceeded'
+        $DFS quota $PREFIX/q --bytes 16 --files 2 >/dev/null
+        fails "$full" bash -c 'echo too long a line >>q/conf'; fails "$full" bash -c ': >q/new'
+        echo 123 >&3; fails "$full" eval 'echo 4567 >&3'; echo 45 >&3; is $'123\n45' $DFS cat $PREFIX/q/log
+        fails "$full" bash -c 'echo a much longer line >q/conf'
+        $DFS undelete $PREFIX/q/conf --overwrite; is precious cat q/conf
+        echo replaced >q/conf; is replaced $DFS cat $PREFIX/q/conf"#,
+    );
+}
+
+#[test]
+fn a_large_write_stops_at_a_quota_and_its_count_is_true() {
+    needs!("python3");
+    let mount = Mounted::shared();
+    mount.run_python(
+        &mount,
+        r#"
+content = os.urandom(12 << 20)
+(A / "f").write_bytes(b"old"); dfs("quota", PREFIX, "--bytes", "6MiB")
+file = os.open(A / "f", O_WRONLY | O_TRUNC)
+count = os.write(file, content)
+assert 4 << 20 < count <= 6 << 20, count
+fails(errno.EDQUOT, os.write, file, content[count:]); os.close(file)
+assert (A / "f").read_bytes() == content[:count]"#,
+    );
+}
+
+/// The other mount takes the room after this one has accepted the bytes.
+#[test]
+fn a_handle_that_has_lost_bytes_fails_until_it_is_closed() {
+    needs!("python3");
+    let first = Mounted::shared();
+    first.run_python(
+        &first.again(&[]),
+        r#"
+(A / "f").touch(); dfs("quota", PREFIX, "--bytes", "10")
+while True:
+    file = os.open(A / "f", O_WRONLY | O_TRUNC); os.write(file, b"accepted")
+    try:
+        (B / "rival").write_bytes(b"faster"); break
+    except OSError:
+        os.close(file)
+fails(errno.EDQUOT, os.fsync, file); (B / "rival").unlink()
+for call, *arguments in (os.write, b"a"), (os.write, b"a"), (os.ftruncate, 0), (os.fsync,), (os.close,):
+    fails(errno.EDQUOT, call, file, *arguments)
+(A / "f").write_bytes(b"again"); same((B / "f").read_bytes(), b"again")"#,
+    );
+}

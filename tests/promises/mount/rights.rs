@@ -31,8 +31,9 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
         echo letter > inbox/letter
         denied ls inbox; denied opens '< inbox/file'
         "$DFS" grant mounter/shown --user mounter --allow write
-        echo more >> shown/file
+        exec 3>> shown/file; echo more >&3
         "$DFS" revoke mounter/shown --user mounter --rights write
+        stat shown/file > /dev/null; denied eval 'echo late >&3'
         refused() { ! opens '>> shown/file' 2> /dev/null; }
         soon refused
         is letter "$DFS" cat mounter/inbox/letter

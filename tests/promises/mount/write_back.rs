@@ -44,18 +44,13 @@ fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_room() {
     };
     set_full(true);
     unaware.run(
-        "fails 'No space left' dd if=<(echo new) of=late conv=fsync
-        fails 'No space left' bash -c 'echo new >conf'; soon grep -q old conf
-        $DFS undelete --name $PREFIX/late --to $PREFIX/restored",
+        "fails 'No space left' bash -c 'echo new >>conf'; fails 'No space left' bash -c 'echo new >late'
+        $DFS undelete --name $PREFIX/late --overwrite",
     );
-    mount.run(
-        "fails 'No space left' cp /dev/urandom conf; soon grep -q old conf; is old cat restored
-        : >emptied; is '' cat emptied; rm restored",
-    );
-    assert_eq!(mount.stored("conf"), b"old\n");
+    mount.run("fails 'No space left' cp /dev/urandom new; : >emptied; is $'old\\nold' cat conf late emptied");
     set_full(false);
-    unaware.run("echo new | dd of=conf conv=fsync; sync late");
-    mount.run("is $'new\\nnew' cat conf late emptied");
+    unaware.run("echo new | dd of=conf conv=fsync; echo more >>late");
+    mount.run("is $'new\\nold\\nmore' cat conf late emptied");
 }
 
 #[test]

@@ -31,7 +31,6 @@ fn fail(state: &mut InodeState, cause: StoreError, written: Option<StagedUpload>
 fn changes_are_due_after_seconds_and_a_fast_stream_in_larger_steps() {
     assert_eq!(seconds_until_due(|_| {}), None);
     assert_eq!(seconds_until_due(|state| append(state, 100)), Some(5));
-    assert_eq!(seconds_until_due(|state| state.handle_truncate(0, FileTime(2))), Some(5));
     assert_eq!(seconds_until_due(|state| append(state, FAST_BYTES_MIN)), Some(30));
     let overwrite = |state: &mut InodeState| {
         state.handle_write(0..FAST_BYTES_MIN, DirtyBytes::Spilled, false, FileTime(2));
@@ -75,12 +74,19 @@ fn changes_are_kept_only_if_a_retry_can_store_them() {
 
 #[test]
 fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
-    let later_write = |cause| {
+    for cause in [Temporary(Errno::IO), Final(Errno::IO)] {
         let mut state = InodeState { writers: 1, ..created(false) };
         state.handle_lost(cause, Instant::now());
-        assert_eq!(state.check_losses(0), Err(Errno::IO));
-        (state.life.naming() == Naming::Absent, state.check_losses(1))
-    };
-    assert_eq!(later_write(Temporary(Errno::IO)), (false, Ok(())));
-    assert_eq!(later_write(Final(Errno::IO)), (true, Err(Errno::IO)));
+        assert_eq!((state.life.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
+    }
+}
+
+#[test]
+fn the_change_of_a_call_that_fails_is_never_retried() {
+    let (mut state, now) = known();
+    state.handle_truncate(10, FileTime(2));
+    state.pending.on_failure = OnFailure::Undo;
+    assert!(!fail(&mut state, Temporary(Errno::IO), None, now) && state.can_undo(Errno::IO));
+    append(&mut state, 100);
+    assert_eq!([Errno::DQUOT, Errno::IO].map(|error| state.can_undo(error)), [true, false]);
 }

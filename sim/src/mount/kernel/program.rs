@@ -10,9 +10,9 @@ use crate::verdict::AnyError;
 use dfs_client::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};
-use dfs_mount::{Caller, Errno, KernelCache, LockRequest};
+use dfs_mount::{AttributeRequest, Attributes, Caller, Errno, InodeNumber, KernelCache, LockRequest};
 use std::cell::Cell;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -131,6 +131,23 @@ impl<'w> Program<'w> {
         run(self.machine, process, format!("Lock({descriptor}, {call:?})"), execute).await
     }
 
+    /// Changes the attributes of an open file: fchmod(2), fchown(2) or futimens(3).
+    pub async fn set_attributes(&self, descriptor: Descriptor, request: AttributeRequest) -> Result<(), Errno> {
+        let execute = self.kernel.set_attributes(self.kernel.file(&descriptor)?, request);
+        run(self.machine, self.kernel.process, format!("SetAttributes({descriptor}, {request:?})"), execute).await
+    }
+
+    /// Returns the attributes of a file in the mounted directory: stat(2).
+    pub async fn stat(&self, name: &str) -> Result<Attributes, Errno> {
+        let execute = async {
+            let asked = self.kernel.caches().version;
+            let entry = self.kernel.files.look_up(InodeNumber::ROOT, name.as_ref()).await?;
+            self.kernel.caches().enter_found(InodeNumber::ROOT, name, &entry, asked);
+            Ok(entry.attributes)
+        };
+        run(self.machine, self.kernel.process, format!("Stat({name:?})"), execute).await
+    }
+
     /// Drops the cached pages of an open file: posix_fadvise(2).
     pub fn drop_pages(&self, descriptor: Descriptor) {
         if let Ok(file) = self.kernel.file(&descriptor) {
@@ -161,12 +178,12 @@ impl<'w> Program<'w> {
 }
 
 /// Executes a call while its machine runs, and records the result.
-async fn run(
+async fn run<T: Debug>(
     machine: CheckedUser<'_>,
     process: u32,
     call: impl Display,
-    execute: impl Future<Output = Result<Reply, Errno>>,
-) -> Result<Reply, Errno> {
+    execute: impl Future<Output = Result<T, Errno>>,
+) -> Result<T, Errno> {
     // A call can consist of several operations of the client.
     let result = timeout(4 * OPERATION_TIMEOUT, machine.user.process().run(Box::pin(execute))).await;
     let result = result.unwrap_or(Err(Errno::TIMEDOUT));

@@ -1,0 +1,125 @@
+//! Brings open files up to date with the changes of other machines, in the mount and in the kernel.
+//!
+//! The kernel asks for attributes that have expired before each read, and drops its pages if they show a change. So a reader is
+//! never behind what `stat` has shown. A lock lets the attributes of all open files expire.
+
+use super::Volume;
+use crate::inode::Inode;
+use crate::limit::UPDATED_FILES_MAX;
+use crate::state::{Life, Validity};
+use dfs_client::FileTarget;
+use futures_util::future::join_all;
+use rustix::io::Errno;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Volume {
+    /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
+    pub async fn update_attributes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let is_old = inode.state.lock().needs_refresh(Instant::now());
+        if is_old && inode.state.lock().life.is_local() {
+            self.check_new_name(inode).await;
+        } else if is_old {
+            let mut validity = self.refresh(inode).await?;
+            // A commit of this mount has made the reply obsolete, and its own result may be older than a lock.
+            if validity == Validity::Undecided && inode.state.lock().is_expired() {
+                validity = self.refresh(inode).await?;
+            }
+            if validity == Validity::Gone && inode.id != self.live.root {
+                return Err(Errno::STALE);
+            }
+        }
+        self.combine_changes(inode).await
+    }
+
+    /// Brings an inode up to date that a lookup has returned.
+    pub async fn update_found(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        self.check_new_name(inode).await;
+        self.combine_changes(inode).await?;
+        self.drop_hidden_pages(inode).await;
+        Ok(())
+    }
+
+    /// Asks whether another machine has created the name of a new file. Returns true if this is such a file, and its name is
+    /// free. Errors are left to its commit.
+    pub(super) async fn check_new_name(&self, inode: &Inode) -> bool {
+        let path = match &inode.state.lock().life {
+            Life::New(new) if !new.is_exclusive => new.path.clone(),
+            _ => return false,
+        };
+        let asked = Instant::now();
+        let is_taken = self.client.tree().open(FileTarget::Path(path)).await.ok().map(|found| found.entry.is_some());
+        inode.state.lock().handle_name_checked(is_taken == Some(true), asked);
+        is_taken == Some(false)
+    }
+
+    /// Stores a file that both this mount and another client have changed, so that it shows both changes.
+    async fn combine_changes(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<(), Errno> {
+        let is_behind = || {
+            let state = inode.state.lock();
+            state.pending.is_behind && state.life.is_shared() && state.store_error().is_none()
+        };
+        if is_behind() {
+            let lock = inode.lock().await;
+            if is_behind() {
+                // The writers of the file get the error.
+                drop(self.store(inode, lock).await);
+            }
+            self.refresh(inode).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the outdated pages that the next attributes would not make the kernel drop.
+    ///
+    /// It must not drop others: the kernel then ignores the reply that it is waiting for, and so a new size.
+    pub async fn drop_hidden_pages(&self, inode: &Inode) {
+        if inode.state.lock().hides_outdated_pages() {
+            self.drop_outdated_cache(inode).await;
+        }
+    }
+
+    /// Makes the kernel drop its cache of a file if the content has changed. This waits for reads and writes of the file, so
+    /// the caller must not hold its lock.
+    pub async fn drop_outdated_cache(&self, inode: &Inode) {
+        let (number, generation) = (inode.number(), inode.state.lock().generation);
+        if let Some(kernel) = self.kernel.get().filter(|_| inode.state.lock().has_outdated_pages()).cloned() {
+            let _ = self.world.scope.blocking(move || kernel.drop_content(number)).await;
+            let mut state = inode.state.lock();
+            state.kernel.generation = state.kernel.generation.max(generation);
+        }
+    }
+
+    /// Lets all other open files show what was stored before the grant of a lock on `locked`. The lock may protect any of them.
+    pub(super) async fn expire_open_files(self: &Arc<Self>, locked: &Inode) {
+        let open: BTreeMap<_, _> =
+            self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
+        let (now, mut shown, mut read) = (Instant::now(), Vec::new(), Vec::new());
+        for inode in open.values().filter(|inode| inode.id != locked.id) {
+            let mut state = inode.state.lock();
+            if state.life.is_shared() {
+                state.handle_lock_granted(now);
+                shown.extend((state.kernel.attributes_valid_until.take() > Some(now)).then(|| inode.number()));
+                read.extend(state.kernel.read.map(|time| (Reverse(time), inode)));
+            }
+        }
+        if let Some(kernel) = self.kernel.get().filter(|_| !shown.is_empty()).cloned() {
+            let drop_attributes = move || shown.into_iter().for_each(|number| kernel.drop_attributes(number));
+            let _ = self.world.scope.blocking(drop_attributes).await;
+        }
+        // A mapping uses its pages without asking for attributes, and the kernel does not say which files are mapped.
+        read.sort_by_key(|(time, _)| *time);
+        let updates: Vec<_> = read.iter().take(UPDATED_FILES_MAX).map(|(_, inode)| self.update_pages(inode)).collect();
+        join_all(updates).await;
+    }
+
+    async fn update_pages(self: &Arc<Self>, inode: &Arc<Inode>) {
+        if self.update_attributes(inode).await.is_err() {
+            // The next read reports the error.
+            inode.state.lock().generation += 1;
+        }
+        self.drop_outdated_cache(inode).await;
+    }
+}

@@ -105,8 +105,12 @@ fn older_versions_and_parts_follow_replication() {
     wait_until("each chunk has four copies", || has_copies(4, 16));
 
     run("replication vault/gone --copies 3").succeeds();
-    run("replication vault --copies 3").fails(6, "not applied to 1 older version: a locked version never gets fewer");
-    let refused = run("drain storage-4").fails(6, "cannot end").stderr;
+    let lowered = run("replication vault --copies 3");
+    let is_named = lowered.stderr.contains("not applied to 1 older version: a locked version never gets fewer");
+    assert!(lowered.code == 6 && is_named, "{}", lowered.stderr);
+    let drain = run("drain storage-4");
+    let refused = drain.stderr;
+    assert!(drain.code == 6 && refused.contains("cannot end"), "{refused}");
     assert!(refused.contains(&format!("vault/locked (version {locked}) needs 4 copies")), "{refused}");
     assert_eq!(refused.matches(" needs ").count(), 1, "{refused}");
     let release = "<LegalHold><Status>OFF</Status></LegalHold>";

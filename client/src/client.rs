@@ -18,6 +18,7 @@ use crate::source::{FileSource, ReaderSource, Source};
 use crate::sparse::{LocalCopy, SparseLayout};
 use crate::tree::Tree;
 use crate::upload::{StageRequest, Stager, UploadRequest};
+use crate::waiter::Waiter;
 use crate::writer::{Destination, FileMerge, Replace, SourceUpload};
 use dfs_core::id::{ClusterId, History, KeyId};
 use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
@@ -120,7 +121,14 @@ impl Client {
     /// The call is cheap. Both clients share their connections and what they know about the nodes, but nothing about files.
     #[must_use]
     pub fn signed_by(&self, signer: Signer) -> Client {
-        Client::with_context(self.context.signed_by(signer))
+        Client::with_context(self.context.signed_by(signer, None))
+    }
+
+    /// Like [`Client::signed_by`], for one request that `waiter` has made. Once that has gone, changes fail with
+    /// [`ClientError::Abandoned`], and the leader refuses those that were on their way for long.
+    #[must_use]
+    pub fn signed_for(&self, signer: Signer, waiter: Arc<dyn Waiter>) -> Client {
+        Client::with_context(self.context.signed_by(signer, Some(waiter)))
     }
 
     /// Returns the operations on names: listing, renaming, copying, deleting and restoring.

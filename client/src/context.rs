@@ -8,6 +8,7 @@ use crate::leader::LeaderClient;
 use crate::peer_health::PeerHealth;
 use crate::settings::ClientSettings;
 use crate::upkeep::Upkeep;
+use crate::waiter::Waiter;
 use dfs_core::id::{OperationId, RequestId};
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{AbortUpload, Once, RequestKey, Signer};
@@ -59,10 +60,10 @@ impl ClientContext {
         }
     }
 
-    /// Implements [`Client::signed_by`](crate::Client::signed_by).
-    pub(crate) fn signed_by(&self, signer: Signer) -> ClientContext {
+    /// Implements [`Client::signed_by`](crate::Client::signed_by) and [`Client::signed_for`](crate::Client::signed_for).
+    pub(crate) fn signed_by(&self, signer: Signer, waiter: Option<Arc<dyn Waiter>>) -> ClientContext {
         let mut context = self.clone();
-        context.leader.signer = Some(signer);
+        (context.leader.signer, context.leader.waiter) = (Some(signer), waiter);
         context
     }
 
@@ -96,6 +97,6 @@ impl ClientContext {
     where
         Once<R>: Request,
     {
-        self.leader.ask(&self.new_key().await?.of(request.clone()), subject).await
+        self.leader.ask_change(&self.new_key().await?.of(request.clone()), subject).await
     }
 }

@@ -163,6 +163,9 @@ pub enum ClientError {
     /// The client was shut down during the operation.
     #[error("the client was shut down")]
     Stopped,
+    /// The [`Waiter`](crate::Waiter) of a change has gone. A try that began earlier may have taken effect.
+    #[error("nobody waits for the result any more")]
+    Abandoned,
 }
 
 /// Groups errors by what a caller can do about them.
@@ -196,7 +199,7 @@ impl ErrorKind {
                 ErrorKind::NotFound
             }
             Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
-            Rule::Denied | Rule::Locked => ErrorKind::Denied,
+            Rule::Denied | Rule::Locked | Rule::NameReserved => ErrorKind::Denied,
             Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoRoom => ErrorKind::Quota,
             _ => ErrorKind::Refused,
         }
@@ -223,7 +226,9 @@ impl ClientError {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            ClientError::Unreachable { .. } | ClientError::Unavailable { .. } => ErrorKind::Unavailable,
+            ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::Abandoned => {
+                ErrorKind::Unavailable
+            }
             ClientError::NotFound { .. }
             | ClientError::Refused(Refusal::DirectoryGone)
             | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,

@@ -2,18 +2,22 @@
 
 use crate::error::{ClientError, Subject};
 use crate::settings::ClientSettings;
+use crate::waiter::{Waiter, while_waiting};
 use dfs_core::id::ClusterIdentity;
 use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_MS};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{ForwardRequest, Leadership, ServeSigned, ShowTime, Signer};
+use dfs_core::wire::metadata::{
+    ForwardRequest, LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Stopwatch};
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +34,8 @@ pub(crate) struct LeaderClient {
     time: Arc<KnownTime>,
     /// If present, each request is sent inside a [`ServeSigned`].
     pub(crate) signer: Option<Signer>,
+    /// If present too, each change is sent inside a [`ServeAwaited`].
+    pub(crate) waiter: Option<Arc<dyn Waiter>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +45,8 @@ struct KnownTime {
     last: Mutex<Option<(ClusterTime, Instant, Option<ClusterIdentity>)>>,
     /// Held while the time is requested in advance. Nobody waits for it.
     refreshing: tokio::sync::Mutex<()>,
+    /// The time in the last [`Refusal::Late`].
+    of_leader: Mutex<LeaderTime>,
 }
 
 impl LeaderClient {
@@ -59,6 +67,7 @@ impl LeaderClient {
             settings,
             time: Arc::default(),
             signer: None,
+            waiter: None,
         }
     }
 
@@ -75,6 +84,42 @@ impl LeaderClient {
             }
         };
         reply.map_err(|cause| self.error(cause, subject, &began))
+    }
+
+    /// Like [`LeaderClient::ask`], for a change. No try of it begins after the [`Waiter`] has gone.
+    pub(crate) async fn ask_change<R>(
+        &self,
+        request: &Once<R>,
+        subject: Subject<'_>,
+    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+    where
+        Once<R>: Request,
+    {
+        let (Some(signer), Some(waiter)) = (&self.signer, &self.waiter) else {
+            return self.ask(request, subject).await;
+        };
+        let began = self.scope.stopwatch();
+        let signed = ServeSigned { signer: signer.clone(), request: ForwardRequest::new(request) };
+        let reply = while_waiting(waiter.as_ref(), Box::pin(self.call_awaited(signed, &began))).await;
+        reply.ok_or(ClientError::Abandoned)?.map_err(|cause| self.error(cause, subject, &began))
+    }
+
+    /// Sends a change until the leader finds it recent. The caller looks at the waiter before each step of this future.
+    async fn call_awaited<T: DeserializeOwned>(&self, signed: ServeSigned, began: &Stopwatch) -> Result<T, CallError> {
+        let patience = |cause: &CallError| self.patience(cause);
+        let mut awaited = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
+        loop {
+            match self.leader.call_enclosed(&awaited, patience).await {
+                Err(CallError::Refused(Refusal::Late { now })) if began.elapsed() < self.settings.operation_timeout => {
+                    (awaited.seen, *self.time.of_leader.lock()) = (now, now);
+                }
+                // The leader is of release 0.1.0.
+                Err(CallError::Refused(Refusal::UnknownMethod)) => {
+                    return self.leader.call_enclosed(&awaited.signed, patience).await;
+                }
+                reply => return reply,
+            }
+        }
     }
 
     /// Returns the cluster time, a clock that the metadata nodes share. Requests that change something carry the cluster time

@@ -66,6 +66,7 @@ mod upkeep;
 mod upload;
 mod usage;
 mod verification;
+mod waiter;
 mod writer;
 
 pub use access::{Grants, Users};
@@ -92,6 +93,7 @@ pub use sparse::{LocalCopy, SparseLayout};
 pub use tree::Tree;
 pub use upload::{Resume, StageRequest, StagedUpload, UploadRequest};
 pub use verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
+pub use waiter::Waiter;
 pub use writer::{CommitTries, FileChange, FileMerge, FileWriter, Merging, Replace};
 
 pub use dfs_core::id::{InodeId, OperationId, Revision, SessionId};

@@ -69,7 +69,7 @@ impl Objects<'_> {
             let batch = first_batch(&objects[results.len()..]);
             let key = RequestKey { operation, ..self.0.new_key().await? };
             let request = key.of(DeleteObjects { objects: batch.to_vec(), bypasses_governance });
-            let deleted = self.0.leader.ask(&request, Subject::Cluster).await?;
+            let deleted = self.0.leader.ask_change(&request, Subject::Cluster).await?;
             if deleted.len() != batch.len() {
                 return Err(ClientError::InvalidReply("a deletion has too few or too many results"));
             }

@@ -195,7 +195,7 @@ impl<'a> FileWriter<'a> {
                 session: self.session,
             };
             let request = key.of(tries.without_recorded_reports(commit));
-            let error = match client.leader.ask(&request, Subject::Commit(commit)).await {
+            let error = match client.leader.ask_change(&request, Subject::Commit(commit)).await {
                 Ok(committed) => return Ok(committed),
                 Err(error) => error,
             };

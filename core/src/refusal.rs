@@ -10,12 +10,13 @@ use crate::encoding;
 use crate::format::{FormatLevel, UnsupportedLevel};
 use crate::id::{Epoch, NodeId, NodeName};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
-use crate::model::{BucketRefusal, JoinRefusal, QuotaExcess, Right};
+use crate::model::{BucketRefusal, JoinRefusal, QuotaExcess, Right, SharedHome};
 use crate::name::NameBytes;
 use crate::quorum::DomainShortage;
 use crate::range::FileSpan;
 use crate::settings::InvalidSettings;
 use crate::wire::NodeAddress;
+use crate::wire::metadata::LeaderTime;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -398,6 +399,16 @@ pub enum Refusal {
         /// The text of the sender.
         text: Box<str>,
     },
+    /// A gateway has not seen its client recently, so this try of its change was not executed. If the client still waits, the
+    /// gateway sends the change again.
+    #[error("the client of the gateway may have given up")]
+    Late {
+        /// What the next try must carry.
+        now: LeaderTime,
+    },
+    /// Somebody else would have rights on the home directory of a new user.
+    #[error("{0}")]
+    HomeShared(Box<SharedHome>),
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.

@@ -1,8 +1,10 @@
-//! Decides in whose name a request runs. s3s calls it for the secret of a key, and again once the signature is checked.
+//! Decides whether a request runs, and in whose name. s3s calls it for the secret of a key, and again once the signature is checked.
 
+use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
 use crate::context::Context;
-use crate::guard::{self, BodyUse, FormExtras, RequestInput};
+use crate::guard::{self, BodyUse, FormExtras, Query, RequestInput};
+use crate::host::Addressing;
 use crate::pool::PoolPermit;
 use crate::server::{Activity, Server};
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId};
@@ -21,6 +23,7 @@ pub(crate) struct Admission {
     connection: Arc<Activity>,
     input: Arc<RequestInput>,
     form: Option<FormExtras>,
+    addressing: Addressing,
     record: Arc<Mutex<AdmissionRecord>>,
 }
 
@@ -44,9 +47,10 @@ impl Admission {
         connection: Arc<Activity>,
         input: &Arc<RequestInput>,
         form: Option<FormExtras>,
+        addressing: Addressing,
     ) -> Admission {
         let (server, input) = (Arc::clone(server), Arc::clone(input));
-        let admission = Admission { server, connection, input, form, record: Arc::default() };
+        let admission = Admission { server, connection, input, form, addressing, record: Arc::default() };
         admission.admit_form(None);
         admission
     }
@@ -54,7 +58,7 @@ impl Admission {
     /// Says whose memory the file of a form takes. s3s reads it after it has checked the signature, but before it calls a hook.
     fn admit_form(&self, key: Option<&AccessKey>) {
         if self.form.is_some() {
-            self.input.admit(self.server.context(key.map(|key| &key.info)), BodyUse::Form);
+            self.input.admit(self.server.context(key.map(|key| &key.info), &self.connection), BodyUse::Form);
         }
     }
 
@@ -84,23 +88,30 @@ impl S3Auth for Admission {
 impl S3Access for Admission {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let key = self.record.lock().key.clone().filter(|_| request.credentials().is_some());
-        let context = self.server.context(key.as_ref().map(|key| &key.info));
+        let context = self.server.context(key.as_ref().map(|key| &key.info), &self.connection);
         let (operation, headers) = (request.s3_op().name(), request.headers());
         self.record.lock().operation = Some(operation.to_owned());
         let permit = self.server.gateway.requests.take_one(context.user())?;
         self.record.lock().permit = Some(permit);
         self.connection.admit(key.is_some());
-        let usage = match operation {
-            "PutObject" | "UploadPart" => BodyUse::Object,
+        self.addressing.check(&context).await?;
+        let digests = || match operation {
             // Its checksum is that of the object.
-            "CompleteMultipartUpload" => BodyUse::Document(ExpectedDigests::without_checksum(headers)),
-            _ => BodyUse::Document(ExpectedDigests::of(headers)),
+            "CompleteMultipartUpload" => ExpectedDigests::without_checksum(headers),
+            _ => ExpectedDigests::of(headers),
+        };
+        let usage = match Operation::of(operation, &Query::of(request.uri()), headers)?.payload() {
+            Payload::Object => BodyUse::Object,
+            Payload::Form => BodyUse::Form,
+            Payload::Nothing | Payload::Json => BodyUse::Document(digests(), None),
+            Payload::Xml(root) => BodyUse::Document(digests(), Some(root)),
         };
         self.input.admit(context.clone(), usage);
         if let Some(bucket) = request.s3_path().get_bucket_name() {
             check_owners(&context, bucket, headers).await?;
         }
         request.extensions_mut().insert(context);
+        request.extensions_mut().insert(Arc::clone(&self.input));
         Ok(())
     }
 

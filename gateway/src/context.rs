@@ -4,7 +4,7 @@ use crate::error;
 use crate::gateway::Gateway;
 use crate::limit::BUCKET_CACHE_TIME;
 use crate::memory::TransferPermit;
-use dfs_client::{ChunkSize, Client, InodeId, World};
+use dfs_client::{ChunkSize, Client, InodeId, Waiter, World};
 use dfs_core::wire::metadata::{AccessKeyInfo, BucketName, FoundBucket, Signer};
 use s3s::{S3Error, S3ErrorCode, S3Request, S3Result, s3_error};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// The signer of a request, with a client that acts in its name. Each request has one in its extensions.
 #[derive(Clone)]
-pub struct Context(Arc<SignedClient>);
+pub(crate) struct Context(Arc<SignedClient>);
 
 struct SignedClient {
     gateway: Arc<Gateway>,
@@ -28,11 +28,24 @@ pub(crate) struct CachedBucket {
     found: Instant,
 }
 
+/// Who owned the bucket with a name a short time ago, if there was one.
+#[derive(Clone)]
+pub(crate) struct CachedOwner {
+    owner: Option<String>,
+    found: Instant,
+}
+
 impl Context {
     /// Creates the context of a request that `key` has signed, or of an anonymous one. `client` has the role of a gateway.
-    #[must_use]
-    pub fn new(gateway: &Arc<Gateway>, world: &World, client: &Client, key: Option<&AccessKeyInfo>) -> Context {
-        let client = client.signed_by(key.map_or(Signer::Anonymous, AccessKeyInfo::signer));
+    /// The request changes nothing once `waiter` has gone.
+    pub(crate) fn new(
+        gateway: &Arc<Gateway>,
+        world: &World,
+        client: &Client,
+        key: Option<&AccessKeyInfo>,
+        waiter: Arc<dyn Waiter>,
+    ) -> Context {
+        let client = client.signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), waiter);
         let user = key.map(|key| key.user.clone());
         Context(Arc::new(SignedClient { gateway: Arc::clone(gateway), world: world.clone(), client, user }))
     }
@@ -86,13 +99,29 @@ impl Context {
                 let cached = CachedBucket { directory: found.info.directory, found: Instant::now() };
                 self.0.gateway.buckets.insert(name.to_owned(), cached);
             }
-            Err(_) => self.forget_bucket(name),
+            Err(_) => drop(self.0.gateway.buckets.remove(name)),
         }
         found
     }
 
-    /// Forgets the directory of a bucket.
+    /// Returns the owner of a bucket, or `None` if there is no such bucket. The result may be a moment old.
+    pub(crate) async fn owner_of(&self, name: &str) -> S3Result<Option<String>> {
+        let owners = &self.0.gateway.owners;
+        if let Some(cached) = owners.get(name).filter(|cached| cached.found.elapsed() < BUCKET_CACHE_TIME) {
+            return Ok(cached.owner);
+        }
+        let owner = match self.find_bucket(name).await {
+            Ok(found) => Some(found.info.owner),
+            Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
+            Err(error) => return Err(error),
+        };
+        owners.insert(name.to_owned(), CachedOwner { owner: owner.clone(), found: Instant::now() });
+        Ok(owner)
+    }
+
+    /// Forgets the directory and the owner of a bucket.
     pub(crate) fn forget_bucket(&self, name: &str) {
+        self.0.gateway.owners.remove(name);
         self.0.gateway.buckets.remove(name);
     }
 

@@ -38,6 +38,9 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
             Err(cause) if cause.kind() == std::io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{cause}"),
             Err(cause) => s3_error!(IncompleteBody, "{cause}"),
         },
+        ClientError::Abandoned => {
+            s3_error!(RequestTimeout, "the client has closed its side of the connection; keep it open for the response")
+        }
         ClientError::Unreachable { .. }
         | ClientError::Unavailable { .. }
         | ClientError::TooFewNodes { .. }
@@ -86,6 +89,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::CopiesConfined
         | Refusal::CopiesPending { .. }
         | Refusal::RecoveryNeeded
+        | Refusal::Late { .. }
         | Refusal::Revoked => unavailable(&refusal),
         _ if refusal.is_retryable() && refusal != Refusal::Internal => unavailable(&refusal),
         _ => internal(&refusal),
@@ -96,7 +100,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
 pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
     let code = match refusal {
         BucketRefusal::NoSuchBucket => S3ErrorCode::NoSuchBucket,
-        BucketRefusal::NameTaken => S3ErrorCode::BucketAlreadyExists,
+        BucketRefusal::NameTaken | BucketRefusal::NameReserved => S3ErrorCode::BucketAlreadyExists,
         BucketRefusal::AlreadyOwned => S3ErrorCode::BucketAlreadyOwnedByYou,
         BucketRefusal::TooManyBuckets { .. } => S3ErrorCode::TooManyBuckets,
         BucketRefusal::NotEmpty => S3ErrorCode::BucketNotEmpty,

@@ -4,6 +4,7 @@ use crate::access_log::{AccessRecord, LoggedBody};
 use crate::admission::{Admission, AdmissionRecord};
 use crate::cors;
 use crate::guard::{self, Form, Framing, RequestInput};
+use crate::host::Addressing;
 use crate::limit::{
     CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_BYTES_MAX, FORM_FIELDS_BYTES_MAX, PRESIGNED_SECONDS_MAX,
 };
@@ -77,14 +78,19 @@ struct Exchange {
 }
 
 impl Exchange {
+    fn addressing(&self) -> S3Result<Addressing> {
+        self.server.gateway.domains.admit(&self.head.headers, self.server.tls.as_deref())
+    }
+
     /// Browsers send no key with a preflight request.
     async fn cors_rules(&self) -> S3Result<Vec<CorsRule>> {
         let Some(bucket) = self.server.gateway.domains.bucket_of(&self.head) else { return Ok(Vec::new()) };
-        Ok(self.server.context(None).find_bucket(&bucket).await?.cors)
+        Ok(self.server.context(None, &self.record.running.activity()).find_bucket(&bucket).await?.cors)
     }
 
     async fn preflight(&mut self) -> S3Result<HttpResponse> {
         self.record.admission.operation = Some("Preflight".to_owned());
+        self.addressing()?;
         let mut response = HttpResponse::default();
         *response.headers_mut() = cors::preflight(&self.cors_rules().await?, &self.head.headers)?;
         Ok(response)
@@ -115,7 +121,8 @@ impl Exchange {
     /// Hands the request to s3s. Its hooks get no request of their own, so each attempt builds a service.
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
         let extras = form.map(|form| form.extras.clone());
-        let admission = Admission::new(&self.server, self.record.running.activity(), &self.input, extras);
+        let (connection, addressing) = (self.record.running.activity(), self.addressing()?);
+        let admission = Admission::new(&self.server, connection, &self.input, extras, addressing);
         let (settings, mut service) = (&self.server.library, S3ServiceBuilder::new(Operations));
         service.set_config(Arc::clone(if form.is_some() { &settings.for_forms } else { &settings.usual }));
         service.set_host(self.server.gateway.domains.clone());
@@ -140,6 +147,7 @@ impl Exchange {
     async fn complete(mut self, response: S3Result<HttpResponse>) -> Response<LoggedBody> {
         let mut response = response.unwrap_or_else(error_response);
         crate::operation::unquote_etag(&mut response);
+        crate::operation::order_versions(&mut response);
         escape_returns(&mut response);
         // s3s gives this status only to a GET.
         if response.status() == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {

@@ -1,6 +1,6 @@
 //! What all threads of a gateway share: its options, limits, caches and metrics.
 
-use crate::context::CachedBucket;
+use crate::context::{CachedBucket, CachedOwner};
 use crate::health::HealthCheck;
 use crate::host::Domains;
 use crate::keys::KeyCache;
@@ -19,6 +19,7 @@ pub struct GatewayOptions {
     /// The region that the gateway reports. Signatures may name any region.
     pub region: String,
     /// Host names in lower case. A request to `BUCKET.DOMAIN` names its bucket by the host, and all others by the path.
+    /// If there are any, other host names are refused. Otherwise the domain is `localhost`.
     pub domains: Vec<String>,
     /// The memory of all transfers together, in bytes.
     pub memory_bytes: u64,
@@ -28,7 +29,7 @@ pub struct GatewayOptions {
 
 impl Default for GatewayOptions {
     fn default() -> GatewayOptions {
-        let (region, domains) = ("us-east-1".to_owned(), vec!["localhost".to_owned()]);
+        let (region, domains) = ("us-east-1".to_owned(), Vec::new());
         GatewayOptions { region, domains, memory_bytes: 256 << 20, connections_max: 2048 }
     }
 }
@@ -45,6 +46,8 @@ pub struct Gateway {
     pub(crate) domains: Domains,
     pub(crate) keys: KeyCache,
     pub(crate) buckets: Cache<String, CachedBucket>,
+    /// The owners of the buckets with which host names begin.
+    pub(crate) owners: Cache<String, CachedOwner>,
     pub(crate) memory: GatewayMemory,
     /// Running requests. Each occupies a connection, so this limits the connections that one user can keep busy.
     pub(crate) requests: Pool,
@@ -68,6 +71,7 @@ impl Gateway {
             domains: Domains::new(options.domains),
             keys: KeyCache::new(),
             buckets: Cache::new(CACHED_BUCKETS_MAX),
+            owners: Cache::new(CACHED_BUCKETS_MAX),
             memory: GatewayMemory::new(options.memory_bytes),
             requests: Pool::new(options.connections_max),
             signed_chunks: Pool::new(SIGNED_CHUNKS_BYTES_MAX as u32),

@@ -13,6 +13,7 @@
 //! | holds each chunk whole, and accepts a body that ends between two | cuts or bounds chunks, and requires the last: [`chunk`] |
 //! | fails with 500 if an empty body has another SHA-256 | responds with 400 |
 //! | compares no digest of an XML body | compares them, and bounds the body: [`input`] |
+//! | takes an unknown request for a known one, and skips parts of XML | leaves that to [`crate::api`] |
 //!
 //! The digests of objects are compared in [`crate::body`].
 
@@ -23,11 +24,12 @@ mod input;
 pub(crate) use form::{Form, FormExtras};
 pub(crate) use input::{BodyUse, RequestInput};
 
+use crate::api::PRESIGNED_HEADERS;
 use crate::body::sha256_mismatch;
 use crate::error;
 use crate::limit::PRESIGNED_SECONDS_MAX;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeSet;
@@ -47,7 +49,7 @@ const SINGLE_HEADERS: [&str; 8] = [
     "x-amz-trailer",
 ];
 /// The parameters of a presigned URL that stand for no header.
-const SIGNATURE_PARAMETERS: [&str; 8] = [
+pub(crate) const SIGNATURE_PARAMETERS: [&str; 8] = [
     "x-amz-algorithm",
     CONTENT_SHA256,
     "x-amz-credential",
@@ -83,8 +85,8 @@ pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
             return Err(s3_error!(InvalidArgument, "the header {name} must appear once, and in UTF-8"));
         }
     }
-    let query = Query::of(request.uri.query().unwrap_or_default());
-    let (has_header, has_query) = (headers.contains_key(header::AUTHORIZATION), query.has("X-Amz-Signature"));
+    let query = Query::of(&request.uri);
+    let (has_header, has_query) = (headers.contains_key(header::AUTHORIZATION), query.is_presigned());
     if query.has("Signature") {
         return Err(version_2());
     }
@@ -97,7 +99,7 @@ pub(crate) fn check(request: &mut Parts) -> S3Result<Framing> {
         check_signed_headers(headers, signed_headers_of(authorization)?)?;
     } else if has_query {
         check_signed_headers(headers, query.signed_headers()?)?;
-        query.add_headers(&mut request.headers)?;
+        query.add_headers(&request.method, &mut request.headers)?;
     }
     let is_other_digest = |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
     let headers = &request.headers;
@@ -168,14 +170,25 @@ fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> 
 }
 
 /// The parameters of a URL, decoded as s3s decodes them.
-struct Query(Vec<(String, String)>);
+pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    fn of(query: &str) -> Query {
+    /// Decodes the query of a URL.
+    pub(crate) fn of(uri: &Uri) -> Query {
         let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
-        let pairs = query.split('&').filter(|pair| !pair.is_empty());
+        let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         Query(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+    }
+
+    /// Returns the names and the values.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Returns true if the query has the signature of the request.
+    pub(crate) fn is_presigned(&self) -> bool {
+        self.has("X-Amz-Signature")
     }
 
     fn has(&self, wanted: &str) -> bool {
@@ -200,15 +213,17 @@ impl Query {
     }
 
     /// Some SDKs move headers into the query when they presign. The signature covers them there.
-    fn add_headers(&self, headers: &mut HeaderMap) -> S3Result<()> {
+    fn add_headers(&self, method: &Method, headers: &mut HeaderMap) -> S3Result<()> {
         for (name, value) in &self.0 {
             let name = name.to_ascii_lowercase();
             // The JavaScript SDK adds the CRC of an empty body, because it does not know the real one.
             let is_placeholder = (name.as_str(), value.as_str()) == ("x-amz-checksum-crc32", "AAAAAA==");
-            if name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str()) && !is_placeholder {
+            let is_header = name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str())
+                || method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
+            if is_header && !is_placeholder {
                 let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
                 let added = header.and_then(|(name, value)| Some(headers.try_entry(name).ok()?.or_insert(value)));
-                added.ok_or_else(|| malformed_query("an x-amz parameter is no valid header"))?;
+                added.ok_or_else(|| malformed_query("a parameter is no valid header"))?;
             }
         }
         Ok(())

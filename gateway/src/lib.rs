@@ -5,14 +5,16 @@
 //! 1. `server` accepts the connection, and ends it if it stalls.
 //! 2. `guard` refuses what the library s3s would wrongly accept, and bounds the body.
 //! 3. s3s parses the request and checks its signature, with a secret from `keys`.
-//! 4. `admission` gives the request its [`Context`], and `operation` executes it in the name of the signer.
-//! 5. `exchange` completes the response, and `access_log` records it.
+//! 4. `admission` refuses what `api` does not list, and gives the request its context.
+//! 5. `operation` executes it in the name of the signer, unless the client has gone.
+//! 6. `exchange` completes the response, and `access_log` records it.
 //!
 //! `limit` lists all bounds. Deliberately absent: state that outlives the process, and checks of rights, which the metadata
 //! leader makes for each request.
 
 mod access_log;
 mod admission;
+mod api;
 mod body;
 mod checksum;
 mod context;
@@ -33,8 +35,6 @@ mod server;
 mod tls;
 
 pub use access_log::ACCESS_TARGET;
-pub use context::Context;
 pub use gateway::{Gateway, GatewayOptions, client_settings};
-pub use operation::Operations;
 pub use server::Server;
 pub use tls::{TlsCertificate, TlsError, TlsFiles};

@@ -55,5 +55,5 @@ pub(crate) const KEY_FETCHES_MAX: usize = 4;
 pub(crate) const KEY_FETCH_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of bucket names in memory.
 pub(crate) const CACHED_BUCKETS_MAX: usize = 10_000;
-/// For how long the directory of a bucket is remembered.
+/// For how long the directory or the owner of a bucket is remembered.
 pub(crate) const BUCKET_CACHE_TIME: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The operations of the S3 API that the gateway serves. All others get `NotImplemented`.
+//! The operations of the S3 API that the gateway serves. [`crate::api`] lists what each of them understands.
 //!
 //! Each operation is an inherent method of [`Operations`], in a file below `operation/`. It gets a request whose signature is
 //! checked, and sends requests to the cluster in the name of the signer. The leader decides which rights it has.
@@ -24,34 +24,49 @@ mod property;
 mod put;
 mod setting;
 mod tagging;
-mod unsupported;
 mod version;
 
 pub(crate) use attribute::unquote_etag;
+pub(crate) use listing::order_versions;
 
+use crate::guard::RequestInput;
 use s3s::{S3Request, S3Response, S3Result, dto};
 
 /// Executes S3 operations. Each request brings its [`Context`](crate::context::Context).
 #[derive(Clone, Copy, Debug)]
-pub struct Operations;
+pub(crate) struct Operations;
 
 /// Implements each listed method of [`s3s::S3`] with the inherent method of the same name.
+///
+/// If the operation has an XML body, its row names the field for it. That gets what the guard has read, and not what s3s has.
 macro_rules! serve {
-    ($($name:ident($input:ident) -> $output:ident;)*) => {
+    ($($name:ident($input:ident $(, $field:ident: $document:ident)?) -> $output:ident;)*) => {
         #[async_trait::async_trait]
         impl s3s::S3 for Operations {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
+                $(
+                    let mut request = request;
+                    if let Some(document) = RequestInput::document_of(&request) {
+                        request.input.$field = document.parse::<dto::$document>()?.into();
+                    }
+                )?
                 Operations::$name(self, request).await
             })*
         }
+
+        /// The input of each operation, and the field for its XML body.
+        #[cfg(test)]
+        pub(crate) const IMPLEMENTED: &[(&str, &str)] = &[$((stringify!($input), stringify!($($field)?))),*];
     };
 }
 
 serve! {
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput;
-    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput;
+    complete_multipart_upload(CompleteMultipartUploadInput, multipart_upload: CompletedMultipartUpload)
+        -> CompleteMultipartUploadOutput;
     copy_object(CopyObjectInput) -> CopyObjectOutput;
-    create_bucket(CreateBucketInput) -> CreateBucketOutput;
+    create_bucket(CreateBucketInput, create_bucket_configuration: CreateBucketConfiguration)
+        -> CreateBucketOutput;
     create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput;
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput;
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput;
@@ -64,7 +79,7 @@ serve! {
     delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput;
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput;
-    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput;
+    delete_objects(DeleteObjectsInput, delete: Delete) -> DeleteObjectsOutput;
     delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput;
     get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput;
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput;
@@ -98,18 +113,23 @@ serve! {
     list_objects(ListObjectsInput) -> ListObjectsOutput;
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output;
     list_parts(ListPartsInput) -> ListPartsOutput;
-    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput;
-    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput;
-    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput;
+    put_bucket_acl(PutBucketAclInput, access_control_policy: AccessControlPolicy) -> PutBucketAclOutput;
+    put_bucket_cors(PutBucketCorsInput, cors_configuration: CORSConfiguration) -> PutBucketCorsOutput;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput, lifecycle_configuration: BucketLifecycleConfiguration)
+        -> PutBucketLifecycleConfigurationOutput;
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput;
-    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput;
-    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput;
+    put_bucket_tagging(PutBucketTaggingInput, tagging: Tagging) -> PutBucketTaggingOutput;
+    put_bucket_versioning(PutBucketVersioningInput, versioning_configuration: VersioningConfiguration)
+        -> PutBucketVersioningOutput;
     put_object(PutObjectInput) -> PutObjectOutput;
-    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput;
-    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput;
-    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput;
-    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput;
-    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput;
+    put_object_acl(PutObjectAclInput, access_control_policy: AccessControlPolicy) -> PutObjectAclOutput;
+    put_object_legal_hold(PutObjectLegalHoldInput, legal_hold: ObjectLockLegalHold)
+        -> PutObjectLegalHoldOutput;
+    put_object_lock_configuration(PutObjectLockConfigurationInput, object_lock_configuration: ObjectLockConfiguration)
+        -> PutObjectLockConfigurationOutput;
+    put_object_retention(PutObjectRetentionInput, retention: ObjectLockRetention)
+        -> PutObjectRetentionOutput;
+    put_object_tagging(PutObjectTaggingInput, tagging: Tagging) -> PutObjectTaggingOutput;
     upload_part(UploadPartInput) -> UploadPartOutput;
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput;
 }

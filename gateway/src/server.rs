@@ -40,27 +40,29 @@ pub struct Server {
     pub(crate) world: World,
     pub(crate) client: Client,
     pub(crate) library: LibrarySettings,
+    /// The certificate for HTTPS. Without it, the server speaks HTTP.
+    pub(crate) tls: Option<Arc<TlsCertificate>>,
 }
 
 impl Server {
     /// Creates a server. `client` has the role of a gateway.
     #[must_use]
-    pub fn new(gateway: Arc<Gateway>, world: World, client: Client) -> Arc<Server> {
-        Arc::new(Server { gateway, world, client, library: LibrarySettings::new() })
+    pub fn new(gateway: Arc<Gateway>, world: World, client: Client, tls: Option<Arc<TlsCertificate>>) -> Arc<Server> {
+        Arc::new(Server { gateway, world, client, library: LibrarySettings::new(), tls })
     }
 
-    /// Returns the context of a request with this key.
-    pub(crate) fn context(&self, key: Option<&AccessKeyInfo>) -> Context {
-        Context::new(&self.gateway, &self.world, &self.client, key)
+    /// Returns the context of a request with this key, on this connection.
+    pub(crate) fn context(&self, key: Option<&AccessKeyInfo>, connection: &Arc<Activity>) -> Context {
+        Context::new(&self.gateway, &self.world, &self.client, key, connection.clone())
     }
 
     /// Serves S3 until `stop` completes. Then it closes the listener, and waits up to a minute for running requests.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<TlsCertificate>>, stop: impl Future) {
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: impl Future) {
         // Each connection has a receiver, so the sender also knows when all have ended.
         let stopping = watch::Sender::new(false);
         tokio::select! {
             _ = stop => {}
-            () = self.accept_all(listener, tls.map(TlsCertificate::acceptor), &stopping) => {}
+            () = self.accept_all(listener, self.tls.clone().map(TlsCertificate::acceptor), &stopping) => {}
         }
         stopping.send_replace(true);
         if timeout(STOP_TIME, stopping.closed()).await.is_err() {
@@ -122,7 +124,7 @@ impl Gateway {
 fn http() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(STALL).max_buf_size(HEAD_BYTES_MAX);
-    // A request whose client has hung up runs to its end. So an upload is committed or aborted, and not left open.
+    // A request whose client has hung up is not dropped. So it can abort its upload, and gets its line in the log.
     builder.half_close(true);
     builder
 }

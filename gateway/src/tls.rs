@@ -106,6 +106,13 @@ impl TlsCertificate {
         }
     }
 
+    /// Returns the host names in the current certificate, in lower case. Some may begin with `*.`.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let current = Arc::clone(&self.current.lock());
+        let parsed = current.cert.first().and_then(|certificate| webpki::EndEntityCert::try_from(certificate).ok());
+        parsed.iter().flat_map(|certificate| certificate.valid_dns_names()).map(str::to_ascii_lowercase).collect()
+    }
+
     /// Returns an acceptor for TLS 1.2 and 1.3 that always shows the current certificate.
     pub(crate) fn acceptor(self: Arc<Self>) -> TlsAcceptor {
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();

@@ -155,7 +155,7 @@ impl GatewayThread {
         let client = Client::new(&world, load_identity(&settings)?, settings.metadata, options)?;
         let _ = ready.send(());
         let stop = stopping.wait_for(|is_stopping| *is_stopping);
-        Server::new(gateway, world.clone(), client.clone()).serve(listener, tls, stop).await;
+        Server::new(gateway, world.clone(), client.clone(), tls).serve(listener, stop).await;
         client.close().await;
         world.scope.kill();
         Ok(())

@@ -118,7 +118,7 @@ pub const SETTINGS: &[Setting] = &[
         about: "serve HTTP without TLS on an address other than loopback, such as behind a proxy" },
     Setting { key: "domains", roles: GATEWAYS, default: "localhost",
         bounds: "host names without ports; a list in the file, separated by commas elsewhere",
-        about: "domains below which each bucket has a host name, as in photos.s3.example.com" },
+        about: "domains below which each bucket has a host name, as in photos.s3.example.com; if set, other host names are refused" },
     Setting { key: "region", roles: GATEWAYS, default: "us-east-1", bounds: "up to 63 lower-case letters, digits and hyphens",
         about: "region that the gateway reports; signatures may name any" },
     Setting { key: "threads", roles: GATEWAYS, default: "the number of cores, at most 4", bounds: "1 to 64",

@@ -9,7 +9,7 @@ mod shape;
 mod user;
 
 pub use dfs_core::id::NodeName;
-pub use gateway::Gateway;
+pub use gateway::{Gateway, S3Client};
 pub use member::Member;
 pub use shape::ClusterShape;
 pub use user::{Rejection, User};

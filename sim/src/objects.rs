@@ -8,6 +8,7 @@
 
 mod contents;
 mod key;
+mod late;
 mod multipart;
 mod vault;
 mod version;

@@ -1,5 +1,6 @@
 //! Tests the S3 gateway on real clusters. The tests write HTTP themselves, so they can also send what no SDK would.
 
+mod api;
 mod buckets;
 mod clients;
 mod commands;
@@ -8,6 +9,7 @@ mod gateway;
 mod grants;
 mod guard;
 mod keepers;
+mod late;
 mod listing;
 mod multipart;
 mod objects;

@@ -171,6 +171,10 @@ impl NamespaceArguments {
         if let Err(refusal) = inbound.exchange.keep_alive_while(admission).await {
             return refuse(inbound, refusal).await;
         }
+        if let Some(Err(refusal)) = inbound.seen.map(|seen| seen.check_recent(raft.leader_time()?)) {
+            // This is how a gateway learns the time, so it is nothing for the audit log.
+            return drop(inbound.exchange.refuse(refusal).await);
+        }
         match inbound.method {
             CreateBlob::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
             AllocateGroup::METHOD => {
@@ -315,9 +319,7 @@ impl NamespaceArguments {
                 respond(inbound, |ListRevocations { first }, _| raft.read(move |view| meta::revocations(view, first)))
                     .await;
             }
-            Once::<AddUser>::METHOD => {
-                respond(inbound, async |request: Once<AddUser>, _| self.record(client, request).await.map(drop)).await
-            }
+            Once::<AddUser>::METHOD => respond(inbound, |request, _| self.add_user(request, client)).await,
             Once::<RemoveUser>::METHOD => self.change::<RemoveUser>(inbound, client).await,
             Once::<SetMembership>::METHOD => self.change::<SetMembership>(inbound, client).await,
             Once::<ChangeGrant>::METHOD => self.change::<ChangeGrant>(inbound, client).await,

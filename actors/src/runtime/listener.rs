@@ -20,7 +20,7 @@ use crate::runtime::supervisor::fail_when;
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeForwarded, ServeSigned,
+    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeAwaited, ServeForwarded, ServeSigned,
 };
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
@@ -194,7 +194,7 @@ impl Router {
             unwrap_forwarded(inbound).map_err(|refusal| (refusal, "malformed"))?;
             check(inbound)?;
         }
-        if (inbound.service, inbound.method) == (ServeSigned::SERVICE, ServeSigned::METHOD) {
+        if inbound.service == ServeSigned::SERVICE && SIGNED_METHODS.contains(&inbound.method) {
             unwrap_signed(inbound).map_err(|refusal| (refusal, "malformed"))?;
             check(inbound)?;
         }
@@ -226,14 +226,20 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// The requests that enclose one for a signer.
+const SIGNED_METHODS: [u8; 2] = [ServeSigned::METHOD, ServeAwaited::METHOD];
+
 /// Replaces the request of a gateway by the one that it sends for a signer. The role stays that of the gateway.
 fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
-    let ServeSigned { signer, request } = inbound.decode()?;
+    let (seen, ServeSigned { signer, request }) = match inbound.method {
+        ServeAwaited::METHOD => inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?,
+        _ => (None, inbound.decode()?),
+    };
     // Only the gateway itself can send these.
-    if [ForwardRequest::METHOD, ServeSigned::METHOD, FetchAccessKey::METHOD].contains(&request.method) {
+    if [ForwardRequest::METHOD, FetchAccessKey::METHOD].iter().chain(&SIGNED_METHODS).any(|it| *it == request.method) {
         return Err(Refusal::Malformed);
     }
-    inbound.signer = Some(signer);
+    (inbound.signer, inbound.seen) = (Some(signer), seen);
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())
 }

@@ -58,6 +58,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::NotObserver { user }) => {
             return Some(format!("an administrator can run: dfs-cli groups add observers {user}"));
         }
+        ClientError::Refused(Refusal::HomeShared(_)) => {
+            "choose another --home; to share the directory, use --no-home and then `dfs-cli grant`"
+        }
         ClientError::Refused(Refusal::Bucket(refusal)) => match refusal {
             BucketRefusal::TooManyBuckets { user, .. } => {
                 return Some(format!("an administrator can run: dfs-cli users set {user} --buckets N"));

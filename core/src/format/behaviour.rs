@@ -14,6 +14,8 @@ pub enum Behaviour {
     IndexesKeepers,
     /// A blob gets fewer copies when the version that has asked for more is removed, and keepers can be given up.
     FollowsKeepers,
+    /// Top-level names that are removed are remembered. `apply` refuses a bucket with a reserved name, and a shared home.
+    ReservedNames,
 }
 
 impl Behaviour {
@@ -23,6 +25,7 @@ impl Behaviour {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
+            Behaviour::ReservedNames => FormatLevel::SECOND,
         }
     }
 }

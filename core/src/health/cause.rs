@@ -59,6 +59,7 @@ impl Refusal {
             Refusal::LevelUnsupported { .. } => Cluster(&[Kind::StorageNodesDegraded, Kind::MetadataNodesDegraded]),
             Refusal::Stopping
             | Refusal::WriteInProgress
+            | Refusal::Late { .. }
             | Refusal::StaleEpoch { .. }
             | Refusal::TokenExpired
             | Refusal::TokenInvalid
@@ -116,6 +117,7 @@ impl Refusal {
             | Refusal::TooManyGroups { .. }
             | Refusal::BuiltInGroup
             | Refusal::TooManyGrants
+            | Refusal::HomeShared(_)
             | Refusal::LockLost => Request,
         }
     }
@@ -128,6 +130,7 @@ impl BucketRefusal {
             BucketRefusal::NoRoom => Cluster(&[Kind::QuotasNearlyFull]),
             BucketRefusal::NoSuchBucket
             | BucketRefusal::NameTaken
+            | BucketRefusal::NameReserved
             | BucketRefusal::AlreadyOwned
             | BucketRefusal::TooManyBuckets { .. }
             | BucketRefusal::NotEmpty

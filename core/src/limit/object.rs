@@ -32,3 +32,7 @@ pub const ACCESS_KEY_ID_BYTES: RangeInclusive<usize> = 3..=128;
 pub const ACCESS_SECRET_BYTES: RangeInclusive<usize> = 8..=128;
 /// Maximum number of access keys of one user.
 pub const ACCESS_KEYS_PER_USER_MAX: usize = 100;
+/// Maximum time from a gateway's last sight of its client to the arrival of the change at the leader, in milliseconds.
+pub const AWAITED_CHANGE_AGE_MAX_MS: u64 = 5 * 1000;
+/// Maximum number of names of removed buckets that stay reserved for one owner. Beyond it, the oldest becomes free.
+pub const FORMER_BUCKETS_PER_OWNER_MAX: u64 = 10_000;

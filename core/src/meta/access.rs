@@ -20,6 +20,7 @@ pub mod lost_claim;
 mod object;
 mod permit;
 mod query;
+mod reserved_name;
 mod upload;
 mod usage;
 pub mod user;

@@ -4,6 +4,7 @@ pub mod attribute;
 pub mod deleted;
 pub mod directory;
 pub mod entries;
+pub mod former_name;
 pub mod level;
 pub mod link;
 pub mod listing;

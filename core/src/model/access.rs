@@ -15,6 +15,8 @@ pub const EVERYONE: &str = "everyone";
 pub const ANONYMOUS: &str = "anonymous";
 /// The built-in group whose members see the state of the cluster.
 pub const OBSERVERS: &str = "observers";
+/// The top-level directory that has the homes of users by default. Only an administrator can make a bucket with this name.
+pub const HOMES: &str = "home";
 
 /// One thing that a grant allows in a directory and below it. No right includes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -191,6 +193,16 @@ pub struct AddUser {
     pub name: String,
     /// A directory on which the user gets all rights.
     pub home: Option<Home>,
+}
+
+/// A grant that would apply to the home of a new user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("the {principal} has a grant on {directory}, and would have rights on this home")]
+pub struct SharedHome {
+    /// The home, or a directory above it.
+    pub directory: NameBytes,
+    /// Who has the grant.
+    pub principal: Principal,
 }
 
 /// The directory of a new user.

@@ -381,4 +381,9 @@ pub enum BucketRefusal {
     /// For one key of several: the quota has no room for another delete marker.
     #[error("the quota has no room for a delete marker")]
     NoRoom,
+    /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not own.
+    #[error(
+        "this name is reserved, because others have used it or will; choose another, or ask an admin to create the bucket"
+    )]
+    NameReserved,
 }

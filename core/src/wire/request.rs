@@ -142,6 +142,7 @@ crate::requests! {
         115 find_keepers    FindKeepers              => Vec<Keeper>       [Client, Metadata] Observer;
         116 set_keeper_copies Once<SetKeeperCopies>  => Replication       [Client, Metadata] Manage;
         117 give_up         Once<GiveUp>             => KeeperFate        [Admin, Metadata]  Admin;
+        118 serve_awaited   ServeAwaited             => ()                [Gateway]          Role;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

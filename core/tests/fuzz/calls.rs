@@ -14,6 +14,7 @@ calls! {
     WriteChunk, ReadChunk, HeldChunks, CheckCopies, WriteReplica, DescribeNode, ListDegradedFiles,
     Once<AddUser>, Once<RemoveUser>, Once<SetMembership>, Once<ChangeGrant>, WhoAmI, ShowUser, ListUsers, ListGrants,
     ShowGrants, CheckWrites,
+    ServeAwaited,
     ServeSigned, Once<CreateAccessKey>, Once<RevokeAccessKey>, ListAccessKeys, FetchAccessKey, ExportKeySecret,
     Once<ImportKeySecret>, Once<SetBucketLimit>, Once<CreateBucket>, Once<RemoveBucket>, Once<ChangeBucket>,
     FindBucket, ShowBucket, ListBuckets, OpenObject, ListObjects, ListVersions, Once<PutDirectory>,

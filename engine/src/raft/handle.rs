@@ -30,6 +30,7 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_core::token::TokenSecret;
 use dfs_core::wire::NodeAddress;
+use dfs_core::wire::metadata::LeaderTime;
 use dfs_core::wire::metadata::{BackupPage, BackupPosition, Leadership, MemberFault};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;
@@ -373,6 +374,16 @@ impl RaftHandle {
     pub fn cluster_time(&self) -> ClusterTime {
         let state = self.local.states.borrow();
         if state.leads() { self.local.clock.read(state.term, state.cluster_time) } else { state.cluster_time }
+    }
+
+    /// Reads the clock of this leader.
+    ///
+    /// # Errors
+    /// [`Refusal::NotLeader`] or [`Refusal::Unavailable`] if this node does not lead.
+    pub fn leader_time(&self) -> Result<LeaderTime, Refusal> {
+        let (state, clock) = (self.local.states.borrow(), &self.local.clock);
+        self.local.check_leads(&state)?;
+        Ok(LeaderTime { leadership: clock.leadership(state.term), time: clock.read(state.term, state.cluster_time) })
     }
 
     /// Returns true if this node has a vote, as far as it knows. A node without a log does not know that it has lost one.

@@ -3,12 +3,12 @@
 //! The signature of a form is among its fields. So these are read for anybody, and the file only once its sender is known.
 
 use super::RequestInput;
+use crate::api::{Operation, TAGGING_XML, XmlDocument};
 use crate::limit::{FORM_BYTES_MAX, FORM_FIELDS_BYTES_MAX};
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{PostObjectInput, Tagging};
 use s3s::post_policy::{PostPolicy, PostPolicyCondition};
-use s3s::xml::{Deserialize, Deserializer};
 use s3s::{S3Error, S3Result, s3_error};
 use std::sync::Arc;
 
@@ -25,6 +25,8 @@ pub(crate) struct FormExtras {
     tagging: Option<String>,
     policy: Option<String>,
     file_name: Option<String>,
+    /// All other fields, with their names in lower case.
+    others: Vec<(String, String)>,
 }
 
 impl Form {
@@ -94,14 +96,15 @@ impl FormExtras {
                 "acl" => extras.acl = Some(value.to_owned()),
                 "tagging" => extras.tagging = Some(value.to_owned()),
                 "policy" => extras.policy = Some(value.to_owned()),
-                _ => {}
+                other => extras.others.push((other.to_owned(), value.to_owned())),
             }
         }
         None
     }
 
-    /// Adds the parts to the input of the operation.
+    /// Checks the fields, and adds the parts to the input of the operation.
     pub(crate) fn apply(&self, input: &mut PostObjectInput) -> S3Result<()> {
+        self.others.iter().try_for_each(|(name, value)| Operation::check_field(name, value))?;
         if let Some((types, policy)) = input.content_type.as_ref().zip(self.policy.as_ref()) {
             check_content_types(types, policy)?;
         }
@@ -115,8 +118,7 @@ impl FormExtras {
             input.acl = Some(acl.clone().into());
         }
         if let Some(document) = &self.tagging {
-            let tagging = Tagging::deserialize(&mut Deserializer::new(document.as_bytes()));
-            let tags = tagging.map_err(|_| s3_error!(MalformedXML, "the field tagging is malformed"))?.tag_set;
+            let tags = XmlDocument::read(document.as_bytes(), TAGGING_XML)?.parse::<Tagging>()?.tag_set;
             let encode =
                 |text: Option<String>| utf8_percent_encode(&text.unwrap_or_default(), NON_ALPHANUMERIC).to_string();
             let pairs = tags.into_iter().map(|tag| format!("{}={}", encode(tag.key), encode(tag.value)));

@@ -4,6 +4,7 @@
 
 use super::chunk::ChunkFilter;
 use super::{Form, Framing};
+use crate::api::{Element, XmlDocument};
 use crate::body::{ExpectedDigests, incomplete};
 use crate::context::Context;
 use crate::limit::{BUFFERED_RATE_MIN, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, STALL};
@@ -14,7 +15,7 @@ use dfs_transport::lock::Mutex;
 use futures_util::stream::{BoxStream, StreamExt, iter, try_unfold};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3Request, S3Result, s3_error};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// A parsed document needs up to this many times its size.
-const DOCUMENT_GROWTH: u64 = 4;
+const DOCUMENT_GROWTH: u64 = 6;
 /// s3s fails if a piece of 64 KiB follows one that ends like the start of a form's boundary.
 const FORM_PIECE_BYTES: usize = 32 * 1024;
 
@@ -44,6 +45,8 @@ struct InputState {
     body: Option<(Incoming, Bytes)>,
     usage: Option<(Context, BodyUse)>,
     fault: Option<S3Error>,
+    /// An XML body, once it has passed all checks.
+    document: Option<XmlDocument>,
     /// The memory of a document, for as long as the request runs.
     permit: Option<TransferPermit>,
     /// The same for a form.
@@ -56,8 +59,8 @@ pub(crate) enum BodyUse {
     Object,
     /// They are the rest of a form, which s3s collects in memory.
     Form,
-    /// It parses them in memory, if it reads them at all.
-    Document(S3Result<ExpectedDigests>),
+    /// It parses them in memory, if it reads them at all. If they are XML, this is their root.
+    Document(S3Result<ExpectedDigests>, Option<&'static Element>),
 }
 
 impl RequestInput {
@@ -74,6 +77,11 @@ impl RequestInput {
     /// Allows reading, once the signature is checked and the operation is known.
     pub(crate) fn admit(&self, context: Context, usage: BodyUse) {
         self.state.lock().usage = Some((context, usage));
+    }
+
+    /// Takes the XML body of an admitted request, if it has one.
+    pub(crate) fn document_of<T>(request: &S3Request<T>) -> Option<XmlDocument> {
+        request.extensions.get::<Arc<RequestInput>>()?.state.lock().document.take()
     }
 
     /// Returns true if s3s has read nothing, so the request can be executed again.
@@ -139,7 +147,7 @@ impl RequestInput {
                 self.state.lock().form_permit = Some(permit);
                 Ok(BodyFlow::Form(reader.buffer(length.saturating_sub(FORM_FIELDS_BYTES_MAX)).await?))
             }
-            (BodyUse::Document(expected), _) => {
+            (BodyUse::Document(expected, root), _) => {
                 let (expected, length) = (expected?, self.length.unwrap_or(0));
                 if length > DOCUMENT_BYTES_MAX as u64 {
                     return Err(s3_error!(MaxMessageLengthExceeded, "the body may have {DOCUMENT_BYTES_MAX} bytes"));
@@ -149,6 +157,9 @@ impl RequestInput {
                 let (document, mut hasher) = (reader.whole().await?, expected.hasher());
                 hasher.update(&document);
                 expected.check(hasher, None)?;
+                let root = root.filter(|_| !document.is_empty());
+                let read = root.map(|root| XmlDocument::read(&document, root)).transpose()?;
+                self.state.lock().document = read;
                 Ok(BodyFlow::Document(document))
             }
         }

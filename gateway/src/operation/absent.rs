@@ -4,7 +4,6 @@
 //! not set, and deleting it succeeds. Setting it is `NotImplemented`. Like the other settings, they need `manage`.
 
 use super::Operations;
-use super::unsupported::admit;
 use crate::context::Context;
 use crate::error;
 use http::StatusCode;
@@ -16,7 +15,7 @@ impl Operations {
         request: S3Request<dto::GetBucketEncryptionInput>,
     ) -> S3Result<S3Response<dto::GetBucketEncryptionOutput>> {
         not_configured(
-            admit(&request)?,
+            Context::of(&request)?,
             &request.input.bucket,
             "ServerSideEncryptionConfigurationNotFoundError",
             "encryption",
@@ -29,7 +28,7 @@ impl Operations {
         request: S3Request<dto::GetPublicAccessBlockInput>,
     ) -> S3Result<S3Response<dto::GetPublicAccessBlockOutput>> {
         not_configured(
-            admit(&request)?,
+            Context::of(&request)?,
             &request.input.bucket,
             "NoSuchPublicAccessBlockConfiguration",
             "public access block",
@@ -41,8 +40,13 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketOwnershipControlsInput>,
     ) -> S3Result<S3Response<dto::GetBucketOwnershipControlsOutput>> {
-        not_configured(admit(&request)?, &request.input.bucket, "OwnershipControlsNotFoundError", "ownership controls")
-            .await
+        not_configured(
+            Context::of(&request)?,
+            &request.input.bucket,
+            "OwnershipControlsNotFoundError",
+            "ownership controls",
+        )
+        .await
     }
 
     pub(super) async fn get_bucket_replication(
@@ -50,7 +54,7 @@ impl Operations {
         request: S3Request<dto::GetBucketReplicationInput>,
     ) -> S3Result<S3Response<dto::GetBucketReplicationOutput>> {
         not_configured(
-            admit(&request)?,
+            Context::of(&request)?,
             &request.input.bucket,
             "ReplicationConfigurationNotFoundError",
             "replication to other buckets",
@@ -62,70 +66,70 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketWebsiteInput>,
     ) -> S3Result<S3Response<dto::GetBucketWebsiteOutput>> {
-        not_configured(admit(&request)?, &request.input.bucket, "NoSuchWebsiteConfiguration", "website").await
+        not_configured(Context::of(&request)?, &request.input.bucket, "NoSuchWebsiteConfiguration", "website").await
     }
 
     pub(super) async fn get_bucket_accelerate_configuration(
         &self,
         request: S3Request<dto::GetBucketAccelerateConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketAccelerateConfigurationOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn get_bucket_logging(
         &self,
         request: S3Request<dto::GetBucketLoggingInput>,
     ) -> S3Result<S3Response<dto::GetBucketLoggingOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn get_bucket_notification_configuration(
         &self,
         request: S3Request<dto::GetBucketNotificationConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketNotificationConfigurationOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn delete_bucket_encryption(
         &self,
         request: S3Request<dto::DeleteBucketEncryptionInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketEncryptionOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn delete_public_access_block(
         &self,
         request: S3Request<dto::DeletePublicAccessBlockInput>,
     ) -> S3Result<S3Response<dto::DeletePublicAccessBlockOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn delete_bucket_ownership_controls(
         &self,
         request: S3Request<dto::DeleteBucketOwnershipControlsInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketOwnershipControlsOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn delete_bucket_replication(
         &self,
         request: S3Request<dto::DeleteBucketReplicationInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketReplicationOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn delete_bucket_website(
         &self,
         request: S3Request<dto::DeleteBucketWebsiteInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketWebsiteOutput>> {
-        empty(admit(&request)?, &request.input.bucket).await
+        empty(Context::of(&request)?, &request.input.bucket).await
     }
 
     pub(super) async fn get_bucket_request_payment(
         &self,
         request: S3Request<dto::GetBucketRequestPaymentInput>,
     ) -> S3Result<S3Response<dto::GetBucketRequestPaymentOutput>> {
-        admit(&request)?.bucket_details(&request.input.bucket).await?;
+        Context::of(&request)?.bucket_details(&request.input.bucket).await?;
         let payer = Some(dto::Payer::from_static(dto::Payer::BUCKET_OWNER));
         Ok(S3Response::new(dto::GetBucketRequestPaymentOutput { payer }))
     }

@@ -7,7 +7,6 @@ mod grant;
 pub(super) use grant::{AclHeaders, owner};
 
 use super::Operations;
-use super::unsupported::admit;
 use super::version::{Lookup, OpenedVersion};
 use crate::context::Context;
 use dfs_core::wire::metadata::{ANONYMOUS, BucketAcl, BucketChange, EVERYONE, FoundBucket, Principal, Right, Rights};
@@ -19,7 +18,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketAclInput>,
     ) -> S3Result<S3Response<dto::GetBucketAclOutput>> {
-        let details = admit(&request)?.bucket_details(&request.input.bucket).await?;
+        let details = Context::of(&request)?.bucket_details(&request.input.bucket).await?;
         let (grants, owner) = (Some(grant::show(&details.acl)), Some(owner(&details.info.owner)));
         Ok(S3Response::new(dto::GetBucketAclOutput { grants, owner }))
     }
@@ -28,7 +27,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutBucketAclInput>,
     ) -> S3Result<S3Response<dto::PutBucketAclOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),
@@ -49,7 +48,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectAclInput>,
     ) -> S3Result<S3Response<dto::GetObjectAclOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let details = context.bucket_details(&input.bucket).await?;
         OpenedVersion::open(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
         let (grants, owner) = (Some(grant::show(&details.acl)), Some(owner(&details.info.owner)));
@@ -60,7 +59,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectAclInput>,
     ) -> S3Result<S3Response<dto::PutObjectAclOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),

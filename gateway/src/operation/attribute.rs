@@ -1,9 +1,9 @@
 //! GetObjectAttributes: the size, the digests and the parts of an object.
 
 use super::digest::{self, with_checksum};
-use super::unsupported::admit;
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, multipart};
+use crate::context::Context;
 use dfs_core::wire::metadata::{PartInfo, PartRange};
 use s3s::dto::{self, ObjectAttributes, StorageClass};
 use s3s::{HttpResponse, S3Request, S3Response, S3Result, s3_error};
@@ -33,7 +33,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectAttributesInput>,
     ) -> S3Result<S3Response<dto::GetObjectAttributesOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let names = || input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim);
         if !names().all(|name| ATTRIBUTES.contains(&name)) {
             return Err(s3_error!(InvalidArgument, "the attributes of an object are {}", ATTRIBUTES.join(", ")));

@@ -2,7 +2,7 @@
 
 use super::Operations;
 use super::acl::{AclHeaders, owner};
-use super::unsupported::admit;
+use crate::context::Context;
 use crate::error;
 use dfs_core::wire::metadata::{
     BucketChange, BucketDetails, BucketRefusal, CreateBucket, Principal, Right, Rights, Versioning,
@@ -25,12 +25,12 @@ impl Operations {
         &self,
         request: S3Request<dto::CreateBucketInput>,
     ) -> S3Result<S3Response<dto::CreateBucketOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         if context.user().is_none() {
             return Err(s3_error!(AccessDenied, "creating a bucket needs an access key"));
         }
         let name = input.bucket.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
-        check_kind(input, context.region())?;
+        check_location(input, context.region())?;
         let headers = AclHeaders {
             canned: input.acl.as_ref().map(|acl| acl.as_str()),
             full_control: input.grant_full_control.as_deref(),
@@ -57,7 +57,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketOutput>> {
-        let (context, name) = (admit(&request)?, &request.input.bucket);
+        let (context, name) = (Context::of(&request)?, &request.input.bucket);
         let bucket = context.find_bucket(name).await?.info.directory;
         context.client().buckets().remove(bucket, false).await.map_err(error::of_client)?;
         context.forget_bucket(name);
@@ -68,7 +68,7 @@ impl Operations {
         &self,
         request: S3Request<dto::HeadBucketInput>,
     ) -> S3Result<S3Response<dto::HeadBucketOutput>> {
-        let context = admit(&request)?;
+        let context = Context::of(&request)?;
         if !context.find_bucket(&request.input.bucket).await?.rights.has(Right::List) {
             return Err(error::of_bucket(BucketRefusal::Denied));
         }
@@ -82,7 +82,7 @@ impl Operations {
         &self,
         request: S3Request<dto::ListBucketsInput>,
     ) -> S3Result<S3Response<dto::ListBucketsOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let limit = input.max_buckets.map_or(LISTED_BUCKETS_MAX, |limit| limit.try_into().unwrap_or(0));
         if !(1..=LISTED_BUCKETS_MAX).contains(&limit) {
             return Err(s3_error!(InvalidArgument, "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"));
@@ -115,7 +115,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketLocationInput>,
     ) -> S3Result<S3Response<dto::GetBucketLocationOutput>> {
-        let context = admit(&request)?;
+        let context = Context::of(&request)?;
         context.find_bucket(&request.input.bucket).await?;
         let location_constraint = (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
         Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
@@ -126,9 +126,7 @@ impl Operations {
         request: S3Request<dto::PutBucketVersioningInput>,
     ) -> S3Result<S3Response<dto::PutBucketVersioningOutput>> {
         let given = &request.input.versioning_configuration;
-        if request.input.mfa.is_some()
-            || given.mfa_delete.as_ref().is_some_and(|it| it.as_str() != dto::MFADelete::DISABLED)
-        {
+        if given.mfa_delete.as_ref().is_some_and(|it| it.as_str() != dto::MFADelete::DISABLED) {
             return Err(s3_error!(NotImplemented, "MFA delete is not supported; object lock protects versions"));
         }
         let versioning = match given.status.as_ref().map(BucketVersioningStatus::as_str) {
@@ -136,14 +134,14 @@ impl Operations {
             Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
             _ => return Err(s3_error!(MalformedXML, "the status of versioning is Enabled or Suspended")),
         };
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Versioning(versioning)).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Versioning(versioning)).await
     }
 
     pub(super) async fn get_bucket_versioning(
         &self,
         request: S3Request<dto::GetBucketVersioningInput>,
     ) -> S3Result<S3Response<dto::GetBucketVersioningOutput>> {
-        let status = match admit(&request)?.usable_bucket(&request.input.bucket).await?.versioning {
+        let status = match Context::of(&request)?.usable_bucket(&request.input.bucket).await?.versioning {
             Versioning::Off => None,
             Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),
             Versioning::Suspended => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::SUSPENDED)),
@@ -156,14 +154,14 @@ impl Operations {
         request: S3Request<dto::PutBucketTaggingInput>,
     ) -> S3Result<S3Response<dto::PutBucketTaggingOutput>> {
         let tags = parse_tags(&request.input.tagging.tag_set)?;
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(tags)).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(tags)).await
     }
 
     pub(super) async fn get_bucket_tagging(
         &self,
         request: S3Request<dto::GetBucketTaggingInput>,
     ) -> S3Result<S3Response<dto::GetBucketTaggingOutput>> {
-        let tags = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.tags;
+        let tags = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.tags;
         if tags.is_empty() {
             return Err(s3_error!(NoSuchTagSet, "the bucket has no tags"));
         }
@@ -175,19 +173,13 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketTaggingInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketTaggingOutput>> {
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(BTreeMap::new())).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(BTreeMap::new())).await
     }
 }
 
-/// Refuses a request for a kind of bucket that this gateway does not have.
-fn check_kind(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
-    if input.object_ownership.is_some() {
-        return Err(s3_error!(NotImplemented, "ownership controls are not supported"));
-    }
+/// Refuses a request for a bucket in another region.
+fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> {
     let Some(given) = &input.create_bucket_configuration else { return Ok(()) };
-    if given.bucket.is_some() || given.location.is_some() {
-        return Err(s3_error!(NotImplemented, "directory buckets are not supported"));
-    }
     if given.location_constraint.as_ref().is_some_and(|wanted| !["", region].contains(&wanted.as_str())) {
         return Err(s3_error!(IllegalLocationConstraintException, "the region of this gateway is {region}"));
     }

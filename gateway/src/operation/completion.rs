@@ -4,7 +4,6 @@
 //! replaced meanwhile cannot give the object a wrong checksum.
 
 use super::digest::{self, with_checksum};
-use super::unsupported::admit_conditional;
 use super::{Operations, condition, key, multipart};
 use crate::context::Context;
 use crate::{checksum, error};
@@ -22,7 +21,7 @@ impl Operations {
         &self,
         request: S3Request<CompleteMultipartUploadInput>,
     ) -> S3Result<S3Response<dto::CompleteMultipartUploadOutput>> {
-        let (context, input) = (&admit_conditional(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let stored = context.in_bucket(&input.bucket, |bucket| complete(context, bucket, input)).await?;
         let checksum = digest::checksum(&stored.digests);
         let output = dto::CompleteMultipartUploadOutput {

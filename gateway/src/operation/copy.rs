@@ -6,7 +6,6 @@
 use super::condition::{self, ReadCondition};
 use super::digest::{self, with_checksum};
 use super::property::{self, stated_properties};
-use super::unsupported::{admit, admit_conditional};
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key, multipart, put};
 use crate::checksum::Hasher;
@@ -27,7 +26,7 @@ impl Operations {
         &self,
         request: S3Request<dto::CopyObjectInput>,
     ) -> S3Result<S3Response<dto::CopyObjectOutput>> {
-        let (context, input) = (&admit_conditional(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let algorithm = digest::parse_algorithm(input.checksum_algorithm.as_ref())?;
         let replaces_metadata = replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
         let replaces_tags = replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
@@ -95,7 +94,7 @@ impl Operations {
         &self,
         request: S3Request<dto::UploadPartCopyInput>,
     ) -> S3Result<S3Response<dto::UploadPartCopyOutput>> {
-        let (context, input) = (&admit(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let number = multipart::part_number(input.part_number)?;
         let (upload, info) = multipart::find(context, &input.bucket, &input.key, &input.upload_id).await?;
         let on_source = ReadCondition {

@@ -1,7 +1,7 @@
 //! Stores and shows the CORS rules of a bucket. [`crate::cors`] applies them.
 
 use super::Operations;
-use super::unsupported::admit;
+use crate::context::Context;
 use dfs_core::wire::metadata::{BucketChange, CorsRule};
 use s3s::dto::{self, CORSRule};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -20,14 +20,14 @@ impl Operations {
             return Err(s3_error!(MalformedXML, "a CORS configuration has 1 to {RULES_MAX} rules"));
         }
         let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(rules)).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(rules)).await
     }
 
     pub(super) async fn get_bucket_cors(
         &self,
         request: S3Request<dto::GetBucketCorsInput>,
     ) -> S3Result<S3Response<dto::GetBucketCorsOutput>> {
-        let rules = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
+        let rules = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
         if rules.is_empty() {
             return Err(s3_error!(NoSuchCORSConfiguration, "the bucket has no CORS rules"));
         }
@@ -38,7 +38,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketCorsInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketCorsOutput>> {
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(Vec::new())).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(Vec::new())).await
     }
 }
 

@@ -1,6 +1,5 @@
 //! DeleteObject and DeleteObjects.
 
-use super::unsupported::{admit, admit_conditional};
 use super::{Operations, condition, key};
 use crate::context::Context;
 use crate::error;
@@ -20,7 +19,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteObjectInput>,
     ) -> S3Result<S3Response<dto::DeleteObjectOutput>> {
-        let (context, input) = (&admit_conditional(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let version = key::parse_version(input.version_id.as_deref())?;
         let stated = condition_of(input.if_match.as_ref(), input.if_match_size, &input.if_match_last_modified_time)?;
         let if_none_match = condition::of_headers(&request.headers)?.if_none_match;
@@ -39,7 +38,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteObjectsInput>,
     ) -> S3Result<S3Response<dto::DeleteObjectsOutput>> {
-        let (context, input) = (&admit(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let listed = &input.delete.objects;
         if !(1..=KEYS_MAX).contains(&listed.len()) {
             return Err(s3_error!(MalformedXML, "a request deletes 1 to {KEYS_MAX} keys"));

@@ -2,7 +2,6 @@
 
 use super::condition::ReadCondition;
 use super::digest::{self, with_checksum};
-use super::unsupported::admit;
 use super::version::{self, Lookup, OpenedVersion};
 use super::{Operations, lock, multipart, property, tagging};
 use crate::context::Context;
@@ -15,7 +14,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
     pub(super) async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let opened = open(&context, input, true).await?;
         let selection = select(&opened, input, &request.headers)?;
         let mut output = describe(&opened, &selection, input);
@@ -33,7 +32,7 @@ impl Operations {
         &self,
         request: S3Request<dto::HeadObjectInput>,
     ) -> S3Result<S3Response<dto::HeadObjectOutput>> {
-        let (context, input) = (admit(&request)?, input_of_head(request.input));
+        let (context, input) = (Context::of(&request)?, input_of_head(request.input));
         let opened = open(&context, &input, false).await?;
         let selection = select(&opened, &input, &request.headers)?;
         Ok(response_to_head(describe(&opened, &selection, &input)))

@@ -5,7 +5,7 @@
 use super::Operations;
 use super::bucket::parse_tags;
 use super::lock::{timestamp, wall_time};
-use super::unsupported::admit;
+use crate::context::Context;
 use dfs_core::limit::LIFECYCLE_RULES_MAX;
 use dfs_core::time::{DAY_MS, WallTime};
 use dfs_core::wire::metadata::{BucketChange, LifecycleRule, ObjectExpiry, ObjectFilter};
@@ -22,14 +22,14 @@ impl Operations {
         request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
     ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
         let rules = parse_rules(request.input.lifecycle_configuration.as_ref().map_or(&[], |it| &it.rules))?;
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(rules)).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(rules)).await
     }
 
     pub(super) async fn get_bucket_lifecycle_configuration(
         &self,
         request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
-        let rules = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
+        let rules = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
         if rules.is_empty() {
             return Err(s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"));
         }
@@ -41,7 +41,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketLifecycleInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new())).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new())).await
     }
 }
 

@@ -2,20 +2,22 @@
 //!
 //! The leader selects and orders the keys. A page begins after a key, so the gateway keeps nothing between two pages.
 
-use super::unsupported::admit;
 use super::{Operations, acl, digest, key, multipart};
 use crate::context::Context;
 use crate::error;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use dfs_client::ClientError;
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::metadata::{KeyItem, KeyPage, KeySelection, MultipartInfo, ObjectSummary};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::{self, CommonPrefix, EncodingType, StorageClass};
-use s3s::{S3Request, S3Response, S3Result, s3_error};
+use s3s::xml::{SerializeContent, Serializer};
+use s3s::{HttpResponse, S3Request, S3Response, S3Result, s3_error};
 use std::str::FromStr;
 
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// The characters that `encoding-type=url` escapes.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
 
@@ -24,7 +26,7 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectsInput>,
     ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
-        let (context, input) = (admit(&request)?, request.input);
+        let (context, input) = (Context::of(&request)?, request.input);
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let marker = input.marker.unwrap_or_default();
         let page = query.run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys)).await?;
@@ -47,7 +49,7 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectsV2Input>,
     ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
-        let (context, input) = (admit(&request)?, request.input);
+        let (context, input) = (Context::of(&request)?, request.input);
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
             Some(token) => {
@@ -78,22 +80,23 @@ impl Operations {
         &self,
         request: S3Request<dto::ListObjectVersionsInput>,
     ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
-        let (context, input) = (admit(&request)?, request.input);
+        let (context, input) = (Context::of(&request)?, request.input);
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let (marker, id_marker) = (input.key_marker.unwrap_or_default(), input.version_id_marker.unwrap_or_default());
         let after = parse_id_marker(&marker, &id_marker)?;
         let list = |keys| context.client().objects().list_versions(keys, after);
         let page = query.run(&context, &input.bucket, &marker, list).await?;
-        let (mut versions, mut delete_markers) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
         for summary in items(&page) {
             let dto::Object { checksum_algorithm, checksum_type, e_tag, key, last_modified, owner, size, .. } =
                 query.object(summary, Some(&page.owner))?;
             let (is_latest, version_id) = (Some(summary.is_latest), Some(summary.version.to_string()));
             if summary.digests.is_none() {
-                delete_markers.push(dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id });
+                let marker = dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id };
+                entries.push(VersionEntry::Marker(marker));
                 continue;
             }
-            versions.push(dto::ObjectVersion {
+            entries.push(VersionEntry::Version(dto::ObjectVersion {
                 checksum_algorithm,
                 checksum_type,
                 e_tag,
@@ -105,12 +108,12 @@ impl Operations {
                 size,
                 storage_class: Some(dto::ObjectVersionStorageClass::from_static(StorageClass::STANDARD)),
                 version_id,
-            });
+            }));
         }
         let (next_key, last) = next(&page, |version| &version.key);
-        Ok(S3Response::new(dto::ListObjectVersionsOutput {
+        let head = dto::ListObjectVersionsOutput {
             common_prefixes: query.common_prefixes(&page)?,
-            delete_markers: Some(delete_markers),
+            delete_markers: None,
             delimiter: query.delimiter()?,
             is_truncated: Some(page.more),
             key_marker: Some(query.encode(&marker)?),
@@ -120,17 +123,20 @@ impl Operations {
             next_version_id_marker: last.map(|last| last.version.to_string()),
             prefix: query.prefix()?,
             version_id_marker: Some(id_marker),
-            versions: Some(versions),
+            versions: None,
             encoding_type: query.encoding,
             request_charged: None,
-        }))
+        };
+        let mut response = S3Response::new(dto::ListObjectVersionsOutput::default());
+        response.extensions.insert(VersionListing::write(&head, &entries)?);
+        Ok(response)
     }
 
     pub(super) async fn list_multipart_uploads(
         &self,
         request: S3Request<dto::ListMultipartUploadsInput>,
     ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
-        let (context, input) = (admit(&request)?, request.input);
+        let (context, input) = (Context::of(&request)?, request.input);
         let query = KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
         let marker = input.key_marker.unwrap_or_default();
         // Unlike that of a version, this marker is ignored without a key.
@@ -154,6 +160,42 @@ impl Operations {
             encoding_type: query.encoding,
             request_charged: None,
         }))
+    }
+}
+
+enum VersionEntry {
+    Version(dto::ObjectVersion),
+    Marker(dto::DeleteMarkerEntry),
+}
+
+/// The body of a response to ListObjectVersions, with versions and delete markers in one order: by key, newest first.
+///
+/// s3s would write all markers before all versions. Clients rely on the order to tell which version a marker hides.
+#[derive(Clone)]
+struct VersionListing(Bytes);
+
+impl VersionListing {
+    fn write(head: &dto::ListObjectVersionsOutput, entries: &[VersionEntry]) -> S3Result<VersionListing> {
+        let mut document = Vec::new();
+        let mut xml = Serializer::new(&mut document);
+        let written = xml.decl().and_then(|()| {
+            xml.element_with_ns("ListVersionsResult", NAMESPACE, |xml| {
+                head.serialize_content(xml)?;
+                entries.iter().try_for_each(|entry| match entry {
+                    VersionEntry::Version(version) => xml.content("Version", version),
+                    VersionEntry::Marker(marker) => xml.content("DeleteMarker", marker),
+                })
+            })
+        });
+        written.map_err(|_| s3_error!(InternalError, "the response cannot be encoded"))?;
+        Ok(VersionListing(document.into()))
+    }
+}
+
+/// Gives a response to ListObjectVersions its body.
+pub(crate) fn order_versions(response: &mut HttpResponse) {
+    if let Some(VersionListing(document)) = response.extensions_mut().remove() {
+        *response.body_mut() = document.into();
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! This file only converts. The state machine decides which changes a lock allows.
 
-use super::unsupported::admit;
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key};
 use crate::context::Context;
@@ -33,14 +32,14 @@ impl Operations {
         let configuration =
             configuration.ok_or_else(|| s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled"))?;
         let default = configuration.rule.as_ref().map(parse_default).transpose()?;
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Locking(Locking { default })).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Locking(Locking { default })).await
     }
 
     pub(super) async fn get_object_lock_configuration(
         &self,
         request: S3Request<dto::GetObjectLockConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
-        let locking = admit(&request)?.usable_bucket(&request.input.bucket).await?.locking;
+        let locking = Context::of(&request)?.usable_bucket(&request.input.bucket).await?.locking;
         let locking =
             locking.ok_or_else(|| s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking))?;
         let rule = locking.default.map(|(mode, period)| {
@@ -60,7 +59,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectRetentionInput>,
     ) -> S3Result<S3Response<dto::PutObjectRetentionOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let given = input.retention.as_ref().ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
         let (mode, until) = (given.mode.as_ref().map(|mode| mode.as_str()), given.retain_until_date.as_ref());
         let retention = parse_retention(mode, until, context.world().wall_clock.now(), S3ErrorCode::MalformedXML)?;
@@ -73,7 +72,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectRetentionInput>,
     ) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
         let retention = lock.retention.ok_or_else(|| never_set("retention"))?;
         let retention = Some(dto::ObjectLockRetention {
@@ -87,7 +86,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectLegalHoldInput>,
     ) -> S3Result<S3Response<dto::PutObjectLegalHoldOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
         let is_held = parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
         change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &ObjectChange::LegalHold(is_held))
@@ -98,7 +97,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectLegalHoldInput>,
     ) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
         let status = Some(show_hold(lock.legal_hold.ok_or_else(|| never_set("legal hold"))?));
         Ok(S3Response::new(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) }))

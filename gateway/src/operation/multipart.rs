@@ -2,7 +2,6 @@
 
 use super::digest::{self, with_checksum};
 use super::property::stated_properties;
-use super::unsupported::admit;
 use super::{Operations, acl, condition, key, put};
 use crate::body::RequestBody;
 use crate::context::Context;
@@ -19,7 +18,7 @@ impl Operations {
         &self,
         request: S3Request<dto::CreateMultipartUploadInput>,
     ) -> S3Result<S3Response<dto::CreateMultipartUploadOutput>> {
-        let (context, input) = (&admit(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let checksum = match (digest::parse_algorithm(input.checksum_algorithm.as_ref())?, &input.checksum_type) {
             (Some(algorithm), stated) => Some(digest::parse_kind(algorithm, stated.as_ref())?),
             (None, Some(_)) => return Err(s3_error!(InvalidRequest, "a checksum type needs an algorithm")),
@@ -49,7 +48,7 @@ impl Operations {
         &self,
         mut request: S3Request<dto::UploadPartInput>,
     ) -> S3Result<S3Response<dto::UploadPartOutput>> {
-        let (context, stream) = (&admit(&request)?, request.input.body.take());
+        let (context, stream) = (&Context::of(&request)?, request.input.body.take());
         let input = &request.input;
         let number = part_number(input.part_number)?;
         let (upload, info) = &find(context, &input.bucket, &input.key, &input.upload_id).await?;
@@ -66,7 +65,7 @@ impl Operations {
         &self,
         request: S3Request<dto::AbortMultipartUploadInput>,
     ) -> S3Result<S3Response<dto::AbortMultipartUploadOutput>> {
-        let (context, input) = (&admit(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         if let Some(stated) = &input.if_match_initiated_time {
             // This time never changes, so it need not be compared in the same step.
             let (_, info) = find(context, &input.bucket, &input.key, &input.upload_id).await?;
@@ -86,7 +85,7 @@ impl Operations {
         &self,
         request: S3Request<dto::ListPartsInput>,
     ) -> S3Result<S3Response<dto::ListPartsOutput>> {
-        let (context, input) = (&admit(&request)?, &request.input);
+        let (context, input) = (&Context::of(&request)?, &request.input);
         let range = part_range(input.part_number_marker, input.max_parts)?;
         let (_, page) = list(context, &input.bucket, &input.key, &input.upload_id, range).await?;
         let describe = |part: &PartInfo| {

@@ -4,7 +4,7 @@ mod action;
 mod document;
 
 use super::Operations;
-use super::unsupported::admit;
+use crate::context::Context;
 use dfs_core::wire::metadata::{ANONYMOUS, BucketChange, BucketPolicy, EVERYONE, Principal, Versioning};
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
@@ -13,7 +13,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutBucketPolicyInput>,
     ) -> S3Result<S3Response<dto::PutBucketPolicyOutput>> {
-        let context = admit(&request)?;
+        let context = Context::of(&request)?;
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
         let text = request.input.policy.clone();
         let grants = document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
@@ -24,7 +24,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketPolicyInput>,
     ) -> S3Result<S3Response<dto::GetBucketPolicyOutput>> {
-        let policy = admit(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
+        let policy = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
         let policy = policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
         Ok(S3Response::new(dto::GetBucketPolicyOutput { policy: Some(policy) }))
     }
@@ -33,7 +33,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketPolicyInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketPolicyOutput>> {
-        admit(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
+        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
     }
 
     /// A bucket is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if `anonymous` inherits one.
@@ -41,7 +41,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketPolicyStatusInput>,
     ) -> S3Result<S3Response<dto::GetBucketPolicyStatusOutput>> {
-        let (context, bucket) = (admit(&request)?, &request.input.bucket);
+        let (context, bucket) = (Context::of(&request)?, &request.input.bucket);
         let details = context.bucket_details(bucket).await?;
         let grants = details.settings.policy.map(|text| document::parse(&text, bucket, false)).transpose()?;
         let mut principals = details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));

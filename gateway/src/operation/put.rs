@@ -2,7 +2,6 @@
 
 use super::digest::{self, with_checksum};
 use super::property::stated_properties;
-use super::unsupported::{admit_conditional, check_fields};
 use super::{Operations, condition, key};
 use crate::body::{BodySource, RequestBody};
 use crate::context::Context;
@@ -20,9 +19,8 @@ impl Operations {
         &self,
         mut request: S3Request<dto::PutObjectInput>,
     ) -> S3Result<S3Response<dto::PutObjectOutput>> {
-        let (context, stream) = (&admit_conditional(&request)?, request.input.body.take());
+        let (context, stream) = (&Context::of(&request)?, request.input.body.take());
         let input = &request.input;
-        check_fields(input)?;
         let body = RequestBody::new(context, stream, &request.headers, request.trailing_headers.clone(), None)?;
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
         let condition = &condition::of_write(input.if_match.as_ref(), input.if_none_match.as_ref());

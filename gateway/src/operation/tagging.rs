@@ -1,6 +1,5 @@
 //! The tags of an object, which are extended attributes of its file.
 
-use super::unsupported::admit;
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key, property};
 use crate::context::Context;
@@ -22,7 +21,7 @@ impl Operations {
         &self,
         request: S3Request<dto::GetObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::GetObjectTaggingOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
         let opened = OpenedVersion::open(&context, lookup).await?;
         let tag = |(key, value): (&str, &str)| dto::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
@@ -34,7 +33,7 @@ impl Operations {
         &self,
         request: S3Request<dto::PutObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::PutObjectTaggingOutput>> {
-        let (context, input) = (admit(&request)?, request.input);
+        let (context, input) = (Context::of(&request)?, request.input);
         let stated = input.tagging.tag_set.into_iter();
         let tags = check(stated.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
         let version_id = replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags).await?;
@@ -45,7 +44,7 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteObjectTaggingInput>,
     ) -> S3Result<S3Response<dto::DeleteObjectTaggingOutput>> {
-        let (context, input) = (admit(&request)?, &request.input);
+        let (context, input) = (Context::of(&request)?, &request.input);
         let version = input.version_id.as_deref();
         let version_id = replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
         Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))

@@ -1,9 +1,10 @@
 //! One connection: its handshake, its requests, and its end.
 
-use super::socket::WatchedSocket;
+use super::socket::{self, WatchedSocket};
 use super::{Server, http};
 use crate::exchange;
 use crate::limit::{HANDSHAKE_TIME, IDLE_WHEN_CROWDED, LINGER};
+use dfs_client::Waiter;
 use dfs_transport::lock::Mutex;
 use futures_util::FutureExt;
 use hyper::service::service_fn;
@@ -11,8 +12,8 @@ use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -20,8 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 /// Whether a connection is in use.
+#[derive(Debug)]
 pub(crate) struct Activity {
     peer: SocketAddr,
+    socket: Weak<Mutex<TcpStream>>,
     /// What the connection does, and since when.
     phase: Mutex<(Phase, Instant)>,
     /// True if the last request had a right signature.
@@ -30,7 +33,7 @@ pub(crate) struct Activity {
     pub(super) is_blocked: AtomicBool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// No request runs.
     Idle,
@@ -65,6 +68,12 @@ impl Activity {
     fn is_dispensable(&self) -> bool {
         let is_delivering = self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
         self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted) && !is_delivering
+    }
+}
+
+impl Waiter for Activity {
+    fn is_waiting(&self) -> bool {
+        self.socket.upgrade().is_some_and(|stream| !socket::is_closed_by_peer(&stream.lock()))
     }
 }
 
@@ -104,9 +113,11 @@ pub(super) async fn serve(
     stopping: watch::Receiver<bool>,
 ) {
     let phase = Mutex::new((Phase::Idle, Instant::now()));
-    let activity = Arc::new(Activity { peer, phase, is_signed: false.into(), is_blocked: false.into() });
     // Without this option, responses are only slower.
     let _ = stream.set_nodelay(true);
+    let stream = Arc::new(Mutex::new(stream));
+    let socket = Arc::downgrade(&stream);
+    let activity = Arc::new(Activity { peer, socket, phase, is_signed: false.into(), is_blocked: false.into() });
     let socket = WatchedSocket::new(stream, Arc::clone(&activity));
     let serving = async {
         match tls {

@@ -5,11 +5,32 @@
 use crate::disk::Crash;
 use crate::verdict::{AnyError, Verdict};
 use crate::world::Machine;
-use dfs_client::{Client, ClientSettings};
+use dfs_client::{Client, ClientSettings, Waiter};
 use dfs_core::wire::metadata::Signer;
 use dfs_transport::identity::Identity;
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The program that has sent a request to a gateway.
+#[derive(Debug, Default)]
+pub struct S3Client {
+    has_gone: AtomicBool,
+}
+
+impl S3Client {
+    /// Closes its connection.
+    pub fn give_up(&self) {
+        self.has_gone.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Waiter for S3Client {
+    fn is_waiting(&self) -> bool {
+        !self.has_gone.load(Ordering::Relaxed)
+    }
+}
 
 pub struct Gateway {
     machine: RefCell<Machine>,
@@ -31,7 +52,12 @@ impl Gateway {
     /// # Panics
     /// If the gateway is down.
     pub fn signed_by(&self, signer: &Signer) -> Client {
-        self.client.borrow().as_ref().expect("the gateway runs").signed_by(signer.clone())
+        self.signed_for(signer, Arc::default())
+    }
+
+    /// Like [`Gateway::signed_by`], for an S3 client that may give up.
+    pub fn signed_for(&self, signer: &Signer, waiter: Arc<S3Client>) -> Client {
+        self.client.borrow().as_ref().expect("the gateway runs").signed_for(signer.clone(), waiter)
     }
 
     pub fn address(&self) -> IpAddr {

@@ -47,6 +47,13 @@ impl<'s> Stage<'s> {
         self.step("race conditional writes", race).await;
     }
 
+    /// Lets a client give up on a slow gateway, and write a newer value through another one.
+    pub async fn overtake_delete(&self, users: &ObjectUsers<'s>) {
+        let network = self.cluster().network.clone();
+        let mut random = self.cluster().fork_random();
+        self.object_step("overtake a delete", users.overtake_delete(&network, &mut random)).await;
+    }
+
     pub async fn end_uploads_in_every_way(&self, users: &ObjectUsers<'s>) {
         let mut random = self.cluster().fork_random();
         self.object_step("complete, abort and abandon uploads", users.end_uploads_in_every_way(&mut random)).await;

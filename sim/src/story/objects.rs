@@ -14,6 +14,9 @@ pub(super) fn all() -> Vec<Story> {
                 "Gateways that get killed, a mount and a plain client see each key as one, also across a new leader (151, 153).",
             )
             .with_gateways(),
+        story("late-change", 1, 3, late_change)
+            .shows("A change whose client has given up does not undo what that client has written since (157).")
+            .with_gateways(),
         story("parts-are-freed", 1, 3, parts_are_freed)
             .shows("No part stays after its upload was completed or aborted, or after it was replaced.")
             .with_gateways(),
@@ -34,6 +37,12 @@ async fn every_door(stage: &Stage<'_>) {
     stage.let_object_users_work(&users, seconds(2)).await;
     stage.inject(Crash, Leader).await;
     stage.let_object_users_work(&users, seconds(4)).await;
+    stage.check_object_users(users).await;
+}
+
+async fn late_change(stage: &Stage<'_>) {
+    let users = stage.add_object_users().await;
+    stage.overtake_delete(&users).await;
     stage.check_object_users(users).await;
 }
 

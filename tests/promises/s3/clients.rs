@@ -19,7 +19,7 @@ const FILES: [(&str, usize); 6] = [
 ];
 
 /// Returns true, and says so, if one of the shell commands in `probes` fails.
-fn is_skipped(probes: &[&str]) -> bool {
+pub(super) fn is_skipped(probes: &[&str]) -> bool {
     let works = |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|it| it.status.success());
     let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
     // The test harness would hide the output of `eprintln!`.

@@ -47,9 +47,24 @@ impl GatewayProcess {
         kib.trim().parse::<u64>().unwrap() / 1024
     }
 
+    /// Sends a signal to the process.
+    pub fn signal(&self, sent: Signal) {
+        signal(self.child.as_ref().unwrap(), sent);
+    }
+
+    /// Stops the process, and waits until all its threads stand still.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+        let tasks = format!("/proc/{}/task", self.child.as_ref().unwrap().id());
+        wait_within(TIMEOUT, "the gateway stands still", || {
+            let mut states = std::fs::read_dir(&tasks).unwrap().flatten().map(|task| task.path().join("status"));
+            states.all(|path| std::fs::read_to_string(path).is_ok_and(|status| status.contains("State:\tT")))
+        });
+    }
+
     /// Sends SIGTERM, and waits until the gateway refuses connections.
     pub fn terminate(&self) {
-        signal(self.child.as_ref().unwrap(), Signal::TERM);
+        self.signal(Signal::TERM);
         wait_within(TIMEOUT, "the gateway stops listening", || TcpStream::connect(&self.s3.address).is_err());
     }
 

@@ -163,7 +163,7 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     let (private, file) = (("acl", "private"), [bytes(3_000_000, 1), b"\r\n--edg".repeat(30_000)].concat());
     signed_form(&s3, "forms", "in/${filename}", private, &file).send().succeeds();
     assert!(s3.get("/forms/in/cat.jpg").send().succeeds().body == file);
-    let tags = "<Tagging><TagSet><Tag><Key>a b</Key><Value>c=d</Value></Tag></TagSet></Tagging>";
+    let tags = "<Tagging><TagSet><Tag><Key>a b</Key><Value>c<![CDATA[=d]]></Value></Tag></TagSet></Tagging>";
     signed_form(&s3, "forms", "in/tagged", ("tagging", tags), b"").send().succeeds();
     assert_eq!(s3.get("/forms/in/tagged?tagging").send().succeeds().value("Value"), "c=d");
 
@@ -172,6 +172,9 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
         .send()
         .fails(400, "AccessControlListNotSupported");
     signed_form(&s3, "forms", "in/a", ("x-amz-checksum-crc32", "AAAAAA=="), b"text").send().fails(400, "BadDigest");
+    for field in ["x-amz-server-side-encryption", "x-amz-object-lock-event-hold"] {
+        signed_form(&s3, "forms", "in/a", (field, "ON"), b"text").send().fails(501, "NotImplemented");
+    }
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
     let cut = signed_form(&s3, "forms", "in/a", private, b"text");
     s3.connect().finish(&altered(cut, "--edge--", "no edge!")).fails(400, "InvalidRequest");

@@ -40,6 +40,12 @@ impl Connection {
         self.response()
     }
 
+    /// Sends the rest of a request, and waits for the response. Unlike [`Connection::finish`], it shows that the client is there.
+    pub fn complete(mut self, bytes: &[u8]) -> Response {
+        self.write(bytes);
+        self.response()
+    }
+
     fn line(&mut self) -> String {
         let mut line = Vec::new();
         assert_ne!(self.stream.read_until(b'\n', &mut line).expect("a response"), 0, "the connection has ended");

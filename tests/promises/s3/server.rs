@@ -2,7 +2,7 @@
 
 use super::gateway::GatewayProcess;
 use super::{Connection, S3};
-use crate::cluster::{CommandResult, bytes, executable, wait_until};
+use crate::cluster::{CommandResult, build, bytes, executable, wait_until};
 use dfs_core::id::Role;
 use dfs_transport::authority::Authority;
 use dfs_transport::world::World;
@@ -115,9 +115,53 @@ fn a_host_below_a_domain_names_the_bucket() {
     s3.put("/").header("host", "hosted.s3.example.com:9000").send().succeeds();
     s3.put("/_health").header("host", "hosted.s3.example.com").body("an object").send().succeeds();
     assert_eq!(s3.get("/_health").header("host", "hosted.s3.example.com").send().text(), "an object");
-    for host in ["s3.example.com", "gateway.elsewhere.org:9000", &s3.address] {
+    for host in ["s3.example.com", "[::1]:9000", &s3.address] {
         assert_eq!(s3.get("/hosted/_health").header("host", host).send().text(), "an object");
     }
+    for host in ["gateway.elsewhere.org:9000", "other.s3.example.org"] {
+        let refused = s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
+        assert!(refused.text().contains("`domains`"));
+        s3.anonymous().get("/_health/live").header("host", host).send().succeeds();
+    }
+}
+
+#[test]
+fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_key_begins_with() {
+    let s3 = S3::shared();
+    let put = |host: &str| s3.put("/misled/dump").header("host", host).body(host).send();
+    s3.bucket("misled");
+    s3.new_user("squatter").bucket("squatted");
+    put("in-front.s3.example.test").succeeds();
+    put("squatted.example.test").succeeds();
+    for bucket in ["in-front", "with.dots"] {
+        let host = format!("{}.S3.example.test:9000", s3.bucket(bucket));
+        assert!(put(&host).fails(400, "InvalidRequest").text().contains("`domains`"));
+        s3.delete("/misled/dump").header("host", &host).presigned(60).send().fails(400, "InvalidRequest");
+        s3.get("/misled/dump").header("host", &host).send().fails(400, "InvalidRequest");
+    }
+    assert_eq!(s3.get("/misled/dump").send().text(), "squatted.example.test");
+}
+
+#[test]
+fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
+    if super::clients::is_skipped(&["command -v openssl"]) {
+        return;
+    }
+    let s3 = S3::shared();
+    let scratch = s3.cluster.scratch();
+    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
+    let mut openssl = build("openssl");
+    openssl.args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(' '));
+    openssl.args(["-addext", "subjectAltName=DNS:named.example.org,DNS:*.wild.example.org"]);
+    openssl.args(["-keyout", &key, "-out", &certificate]);
+    CommandResult::run(openssl).succeeds();
+    s3.bucket("named");
+    let options = ["--domains", "s3.example.com", "--tls-certificate", &certificate, "--tls-key", &key];
+    let gateway = GatewayProcess::start(&s3, &options);
+    let status =
+        |host| gateway.s3.get("/named").header("host", host).send_on(&mut connect_securely(&gateway.s3).0).status;
+    let hosts = ["named.example.org", "any.wild.example.org", "named.wild.example.org", "other.example.org"];
+    assert_eq!(hosts.map(status), [200, 200, 400, 400]);
 }
 
 #[test]
@@ -175,7 +219,7 @@ fn a_stopping_gateway_finishes_running_requests_and_closes_idle_connections() {
     let upload = begin_upload(s3, "/stopping/a", content.len());
     gateway.terminate();
     assert!(silent.rest().is_empty() && used.rest().is_empty());
-    upload.finish(&content).succeeds();
+    upload.complete(&content).succeeds();
     assert_eq!(gateway.wait(), Some(0));
     assert!(shared.get("/stopping/a").send().body == content);
 }
@@ -207,7 +251,7 @@ fn neither_idle_connections_nor_one_user_keep_others_out() {
     other.get("/").send().succeeds();
     assert!(gateway.metric("connections") <= 6.0);
     // The uploads would have stalled by now if the idle connections had stayed until their timeout.
-    uploads.into_iter().for_each(|upload| drop(upload.finish(b"text").succeeds()));
+    uploads.into_iter().for_each(|upload| drop(upload.complete(b"text").succeeds()));
     drop(idle);
 }
 

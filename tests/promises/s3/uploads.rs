@@ -121,7 +121,7 @@ impl<'a> ChunkedUpload<'a> {
     /// Sends what was added as a complete HTTP request.
     fn send(self) -> Response {
         let length = format!("content-length: {}\r\n\r\n", self.body.len());
-        self.s3.connect().finish(&[&self.head, length.as_bytes(), &self.body].concat())
+        self.s3.connect().complete(&[&self.head, length.as_bytes(), &self.body].concat())
     }
 }
 

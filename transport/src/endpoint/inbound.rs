@@ -8,6 +8,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{ClusterIdentity, Incarnation, KeyId};
 use dfs_core::model::Signer;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::LeaderTime;
 use dfs_core::wire::{self, Request, Service};
 use std::net::SocketAddr;
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,6 +30,8 @@ pub struct InboundRequest {
     pub key: KeyId,
     /// For whom a gateway has sent the request. The [`Dispatch`] sets it when it unwraps the request.
     pub signer: Option<Signer>,
+    /// When the gateway last saw the client of a change. The [`Dispatch`] sets it in the same way.
+    pub seen: Option<LeaderTime>,
     /// The user of the signer's access key, once the server has looked it up.
     pub key_user: Option<String>,
     /// The UDP address of the sender.

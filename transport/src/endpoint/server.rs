@@ -209,6 +209,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
                 peer: session.peer.clone(),
                 key: session.key,
                 signer: None,
+                seen: None,
                 key_user: None,
                 address: session.address,
                 cluster: session.hello.cluster,

@@ -7,7 +7,7 @@ use dfs_core::format::Behaviour;
 use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
-use dfs_core::wire::metadata::{Decision, Event};
+use dfs_core::wire::metadata::{AddUser, Decision, Event, Once};
 use dfs_core::wire::request::NAMESPACE;
 
 impl NamespaceArguments {
@@ -37,6 +37,12 @@ impl NamespaceArguments {
             return Ok(());
         }
         self.look_up(caller, |access| Ok(access.require_observer()?)).await
+    }
+
+    pub(super) async fn add_user(&self, request: Once<AddUser>, client: &Caller) -> Result<(), Refusal> {
+        let checked = request.request.clone();
+        self.look_up(client, move |access| access.check_home(&checked)).await?;
+        self.record(client, request).await.map(drop)
     }
 
     /// Writes a command that causes events.

@@ -73,6 +73,8 @@ impl NamespaceArguments {
 
     async fn create_bucket(&self, request: Once<CreateBucket>, client: &Caller) -> Result<BucketInfo, Refusal> {
         self.check_space_for(request.key).await?;
+        let checked = request.clone();
+        self.look_up(client, move |access| access.check_bucket_name(&checked)).await?;
         self.record(client, request).await
     }
 }

@@ -18,7 +18,7 @@ use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Home, InvitedRole, LimitChange, Quota};
+use dfs_core::wire::metadata::{HOMES, Home, InvitedRole, LimitChange, Quota};
 
 /// The bytes of a quota for which a user gets one file by default. The same as the default of mke2fs(8).
 const BYTES_PER_FILE: u64 = 16 * 1024;
@@ -206,7 +206,7 @@ impl AddArgs {
         let home = match &self.home {
             _ if self.no_home => None,
             Some(home) => Some(home.clone()),
-            None => Some(FileName::new(format!("home/{name}")).map_err(ClientError::from)?),
+            None => Some(FileName::new(format!("{HOMES}/{name}")).map_err(ClientError::from)?),
         };
         // These reasons come before any about local files.
         match client.users().show(name).await {

@@ -1,6 +1,7 @@
 //! Creates, removes and lists buckets, and decides who may do that.
 
-use super::{Access, Permit, bucket_setting, user};
+use super::{Access, Permit, bucket_setting, reserved_name, user};
+use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{FREED_PARTS_PER_ENTRY_MAX, LIST_PAGE_MAX};
 use crate::meta::cluster::allotment;
@@ -10,8 +11,8 @@ use crate::meta::inode::{bucket, inodes, mark};
 use crate::meta::record::{EntryTarget, Resource};
 use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, MULTIPARTS, OWNED_BUCKETS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
-use crate::meta::tree::directory;
 use crate::meta::tree::path::{self, NameLookup};
+use crate::meta::tree::{directory, former_name};
 use crate::model::{
     ANONYMOUS, BucketInfo, BucketRefusal, CreateBucket, EVERYONE, FileTarget, Locking, MakeDirectory, MultipartId,
     Principal, RemoveBucket, RemoveDirectory, Right, Rights, Versioning,
@@ -36,6 +37,9 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
         _ if request.adopts => return Err(Refusal::NotFound.into()),
         _ => None,
     };
+    if tx.has(Behaviour::ReservedNames) && !tx.request.is_privileged {
+        reserved_name::check_bucket(&tx.state, request, &tx.request.user)?;
+    }
     let limit = USERS.get(&tx.state, owner.clone())?.unwrap_or_default().buckets_max;
     if !tx.request.is_privileged && allotment::of_caller(tx, Resource::Buckets)? >= limit.into() {
         return Err(BucketRefusal::TooManyBuckets { user: owner, limit }.into());
@@ -84,7 +88,11 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     if request.keeps_files {
         return Ok(());
     }
-    directory::remove(tx, &RemoveDirectory { path: bucket.name.directory().into(), when_empty: false, expected: None })
+    directory::remove(
+        tx,
+        &RemoveDirectory { path: bucket.name.directory().into(), when_empty: false, expected: None },
+    )?;
+    Ok(former_name::keep_for_owner(tx, &bucket)?)
 }
 
 fn names_of(bucket: &BucketInfo) -> [(String, String); 2] {

@@ -1,6 +1,7 @@
 //! Adds, removes and lists users, and changes their groups.
 
-use super::Access;
+use super::{Access, reserved_name};
+use crate::format::Behaviour;
 use crate::limit::{CHANGED_MEMBERS_MAX, LIST_PAGE_MAX, USER_GROUPS_MAX};
 use crate::meta::cluster::{access_key, revocation};
 use crate::meta::inode::grants;
@@ -16,10 +17,14 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 
 /// Adds a user with its home directory, and returns that.
-pub fn add(tx: &mut Transaction<'_>, AddUser { name, home }: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
+pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
+    let AddUser { name, home } = request;
     check_usable(&tx.state, name)?;
     if USERS.contains(&tx.state, name.clone())? {
         return Err(Refusal::UserExists { user: name.clone() }.into());
+    }
+    if tx.has(Behaviour::ReservedNames) {
+        reserved_name::check_home(&tx.state, request)?;
     }
     tx.put(USERS, name.clone(), &UserRecord::default());
     let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };

@@ -33,6 +33,20 @@ pub struct PolicyRights {
     pub added: Rights,
 }
 
+/// What last had a top-level name that was removed or moved away.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FormerName {
+    /// A file, or a directory that was no bucket.
+    Ownerless,
+    /// A bucket.
+    Bucket {
+        /// Its owner.
+        owner: String,
+        /// Its place among the former buckets of that owner.
+        slot: u64,
+    },
+}
+
 /// What the version of a file has as an object. An edit clears all of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {

@@ -7,14 +7,14 @@ use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
-    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FreedBlob, GroupRecord, HostRecord, IndexProgress,
-    IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
-    OldVersion, ReceiptRecord, RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey,
-    TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord,
+    IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord,
+    NodeRecord, OldVersion, ReceiptRecord, RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord,
+    TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
-    BucketInfo, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
+    BucketInfo, BucketName, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
 };
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
@@ -214,6 +214,12 @@ tables! {
     0x7A UNINDEXED: Table<(), IndexProgress> => Unindexed;
     /// The versions that an administrator has given up, by the commit that created them.
     0x7B GIVEN_UP: Table<CommitNumber, ()> => GivenUp;
+    /// The top-level names that were removed or moved away, if a bucket could have them. They may be in use again.
+    0x7C FORMER_NAMES: Table<String, FormerName> => FormerName;
+    /// The last buckets that each owner had, in a ring of slots.
+    0x7D FORMER_BUCKETS: Table<(String, u64), BucketName> => FormerBucket;
+    /// How many buckets of each owner were removed.
+    0x7E FORMER_BUCKET_COUNTS: Table<String, u64> => FormerBucketCount;
 }
 
 macro_rules! versions {
@@ -230,6 +236,7 @@ versions! {
     AccessKeyRecord: 1;
     BlobShare: 1;
     BucketInfo: 1;
+    BucketName: 1;
     ChangeRecord: 2;
     ChargeRecord: 1;
     ClusterRecord: 2;
@@ -240,6 +247,7 @@ versions! {
     EntryTarget: 1;
     Event: 1;
     FileClaims: 1;
+    FormerName: 1;
     HostRecord: 1;
     IndexProgress: 1;
     IndexedGrant: 1;

@@ -307,8 +307,11 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
     let (unchecked, checked) = (cost(&mut machine, ADMIN), cost(&mut machine, "alice"));
     assert!(checked[0] <= unchecked[0] + 40 && checked[1] <= unchecked[1] + 25, "{checked:?} for {unchecked:?}");
     for number in 0..500 {
-        let user = format!("user-{number}");
-        machine.once(AddUser { home: Some(name(&format!("a/{user}")).into()), name: user }).unwrap();
+        let (other, shared) = (format!("user-{number}"), format!("a/user-{number}"));
+        machine.once(AddUser { name: other.clone(), home: None }).unwrap();
+        let attributes = file_time(machine.now).into();
+        machine.once(MakeDirectory { path: name(&shared).into(), attributes, is_exclusive: true }).unwrap();
+        machine.grant(&shared, user(&other), "list,read,write,manage").unwrap();
     }
     assert_eq!(cost(&mut machine, "alice"), checked);
 }

@@ -7,6 +7,7 @@ mod lifecycle;
 mod lock;
 mod model;
 mod multipart;
+mod name;
 
 use super::*;
 use crate::time::DAY_MS;

@@ -3,7 +3,7 @@
 //! Names are stored component by component, so moving a directory changes nothing below it. Each directory has upper bounds for
 //! the length and the depth of the names below it, which show whether a move could make one too long or too deep.
 
-use super::path;
+use super::{former_name, path};
 use crate::id::InodeId;
 use crate::limit::{DEPTH_MAX, NAME_BYTES_MAX};
 use crate::meta::inode::inodes;
@@ -81,6 +81,7 @@ fn insert(
 pub fn remove(tx: &mut Transaction<'_>, link: &Link, target: EntryTarget, parents: Parents) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     tx.delete(ENTRIES, path::entry_key(link.directory, &link.component, is_directory));
+    former_name::remember(tx, link);
     count(tx, link.directory, (-1, -i64::from(is_directory)), parents).map(drop)
 }
 

@@ -6,7 +6,10 @@ use super::{
     ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
 };
 use crate::id::InodeId;
-use crate::time::FileTime;
+use crate::limit::AWAITED_CHANGE_AGE_MAX_MS;
+use crate::position::LeadershipId;
+use crate::refusal::Refusal;
+use crate::time::{ClusterTime, FileTime};
 use serde::{Deserialize, Serialize};
 
 /// A request of a gateway for one of its users. The leader looks the key up each time. The reply is that of the inner request.
@@ -16,6 +19,37 @@ pub struct ServeSigned {
     pub signer: Signer,
     /// The request.
     pub request: ForwardRequest,
+}
+
+/// Like [`ServeSigned`], for a change whose S3 client was still waiting after the leader's clock showed `seen`.
+///
+/// A client that has given up may have written a newer value since, through another gateway. The change must not undo that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServeAwaited {
+    /// The last time that the gateway has got from a leader, with [`Refusal::Late`]. The default if it has got none.
+    pub seen: LeaderTime,
+    /// The change.
+    pub signed: ServeSigned,
+}
+
+/// A reading of the clock of one leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderTime {
+    /// The term of that leader.
+    pub leadership: LeadershipId,
+    /// The cluster time by its clock.
+    pub time: ClusterTime,
+}
+
+impl LeaderTime {
+    /// Checks that this reading is recent. That of another leadership never is: cluster time stands still between two leaders.
+    ///
+    /// # Errors
+    /// [`Refusal::Late`].
+    pub fn check_recent(self, now: LeaderTime) -> Result<(), Refusal> {
+        let age = now.time.0.checked_sub(self.time.0).filter(|_| self.leadership == now.leadership);
+        if age.is_some_and(|age| age <= AWAITED_CHANGE_AGE_MAX_MS) { Ok(()) } else { Err(Refusal::Late { now }) }
+    }
 }
 
 /// Creates or imports an access key. Users can create their own; all else needs an administrator.
@@ -264,4 +298,19 @@ pub struct PartPage {
     pub parts: Vec<PartInfo>,
     /// True if more parts follow.
     pub more: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_reading_of_the_same_leader_admits_a_change() {
+        let at = |leadership, time| LeaderTime { leadership: LeadershipId(leadership), time: ClusterTime(time) };
+        let now = at(7, 9000);
+        assert_eq!([at(7, 4000), now].map(|seen| seen.check_recent(now)), [Ok(()), Ok(())]);
+        for seen in [at(7, 3999), at(7, 9001), at(6, 9000), LeaderTime::default()] {
+            assert_eq!(seen.check_recent(now), Err(Refusal::Late { now }), "{seen:?}");
+        }
+    }
 }

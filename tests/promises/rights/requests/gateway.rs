@@ -90,6 +90,19 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     for inner in [ForwardRequest::new(&fetch), ForwardRequest::new(&time), ForwardRequest::new(&signed(time.clone()))] {
         assert_eq!(gateway.call(&metadata, &signed(inner)).await, Err(Refusal::Malformed.into()));
     }
+    // The leader runs a change only with a recent reading of its clock, and its refusal has one.
+    let awaited = |seen, inner| ServeAwaited { seen, signed: signed(inner) };
+    let remove =
+        ForwardRequest::new(&it.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }));
+    let mut answers = vec![gateway.call(&metadata, &awaited(LeaderTime::default(), remove.clone())).await];
+    while let Some(&Err(CallError::Refused(Refusal::Late { now }))) = answers.last().filter(|_| answers.len() < 10) {
+        answers.push(gateway.call(&metadata, &awaited(now, remove.clone())).await);
+    }
+    assert!(answers.len() > 1, "{answers:?}");
+    assert_eq!(answers.pop(), Some(Err(Refusal::from(BucketRefusal::NoSuchBucket).into())));
+    let twice = ForwardRequest::new(&awaited(LeaderTime::default(), remove));
+    assert_eq!(gateway.call(&metadata, &signed(twice)).await, Err(Refusal::Malformed.into()));
+
     let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();
     assert_eq!(info, writer);
     let fetched = gateway.call(&metadata, &FetchAccessKey { id: revoked.id }).await;

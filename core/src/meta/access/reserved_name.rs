@@ -1,0 +1,79 @@
+//! Keeps a user from getting rights on a name that others use: by a new bucket, or by a grant above a new home.
+//!
+//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour). The leader makes them before it
+//! proposes the command, so that they also hold in a cluster whose upgrade is not finalized.
+
+use super::Access;
+use crate::id::InodeId;
+use crate::meta::cluster::{request, revocation};
+use crate::meta::inode::{description, grants, inodes, mark};
+use crate::meta::record::EntryTarget;
+use crate::meta::state::{GRANTED_TO, USERS};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::meta::tree::former_name;
+use crate::meta::tree::path::{self, NameLookup};
+use crate::model::{AddUser, BucketRefusal, CreateBucket, Principal, Revoked, SharedHome};
+use crate::refusal::Refusal;
+use crate::wire::metadata::Once;
+
+/// Refuses a new bucket with a reserved name. `user` is no administrator.
+pub(super) fn check_bucket(view: &dyn StateReader, create: &CreateBucket, user: &str) -> Result<(), MetadataError> {
+    let is_new = !create.adopts && matches!(path::look(view, &create.name.directory().into())?, NameLookup::Free(_));
+    if is_new && !former_name::is_free_for(view, &create.name, user)? {
+        return Err(BucketRefusal::NameReserved.into());
+    }
+    Ok(())
+}
+
+/// Refuses a new user if somebody else has a grant on its home or above it. Grants on the root do not count: they are meant for
+/// everything, as those of a backup program are.
+pub(super) fn check_home(view: &dyn StateReader, AddUser { name, home }: &AddUser) -> Result<(), MetadataError> {
+    let Some(home) = home else { return Ok(()) };
+    let path = home.directory.clone().into();
+    let innermost = match path::look(view, &path)? {
+        NameLookup::Found(_, EntryTarget::Directory(id)) => id,
+        NameLookup::Found(_, EntryTarget::File(_)) | NameLookup::Free(_) | NameLookup::BelowFile => {
+            path::last_directory(view, &path)?
+        }
+    };
+    for id in mark::above(view, innermost)?.0.into_iter().filter(|id| *id != InodeId::ROOT) {
+        for principal in grants::on(view, id)?.0.into_keys() {
+            if is_foreign(view, id, &principal, name)? {
+                let directory = description::whole_name_of(view, id, &inodes::referred(view, id)?)?;
+                return Err(Refusal::HomeShared(SharedHome { directory, principal }.into()).into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns true for the grant of another user who can still use it, and for one that a user has made to a group.
+fn is_foreign(view: &dyn StateReader, directory: InodeId, holder: &Principal, user: &str) -> Result<bool, StateError> {
+    Ok(match holder {
+        Principal::User(other) => other != user && !revocation::is_revoked(view, &Revoked::User(other.clone()))?,
+        Principal::Group(_) => !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty(),
+    })
+}
+
+impl Access<'_> {
+    /// Checks the name of a new bucket, unless the request is a retry of an executed one.
+    ///
+    /// # Errors
+    /// The caller may not create a bucket, or [`BucketRefusal::NameReserved`].
+    pub fn check_bucket_name(&self, Once { key, request }: &Once<CreateBucket>) -> Result<(), MetadataError> {
+        if self.requester.is_privileged || request::was_executed(self.view, *key)? {
+            return Ok(());
+        }
+        self.may_create_bucket(request)?;
+        check_bucket(self.view, request, self.user())
+    }
+
+    /// Checks the home of a new user. If the user exists, the command refuses the request, or returns its first result.
+    ///
+    /// # Errors
+    /// The caller is no administrator, or [`Refusal::HomeShared`].
+    pub fn check_home(&self, add: &AddUser) -> Result<(), MetadataError> {
+        self.require_admin()?;
+        if USERS.contains(self.view, add.name.clone())? { Ok(()) } else { check_home(self.view, add) }
+    }
+}

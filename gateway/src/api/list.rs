@@ -1,0 +1,248 @@
+//! The list of the operations. All that is not here is refused.
+//!
+//! An entry is a promise that the operation does what the parameter, the header or the element asks for, or refuses its value.
+
+use super::Payload::{Form, Json, Nothing, Object, Xml};
+use super::xml::element;
+use super::{Effect, Element, Operation, Payload};
+
+type Names = &'static [&'static str];
+
+/// The parameters that ask for nothing. SDKs repeat the name of the operation in `x-id`.
+pub(super) const HARMLESS_PARAMETERS: Names = &["x-id"];
+
+/// The headers that ask for nothing that the gateway could omit.
+pub(super) const HARMLESS_HEADERS: Names = &[
+    // They describe the client, or trace a request through a proxy.
+    "x-amz-api-version",
+    "x-amz-cf-id",
+    "x-amz-user-agent",
+    // They allow more in a response.
+    "x-amz-checksum-mode",
+    "x-amz-te",
+    // Nobody pays, and no key needs a token.
+    "x-amz-request-payer",
+    "x-amz-security-token",
+];
+
+/// The headers that the gateway checks for every operation.
+pub(super) const PROTOCOL_HEADERS: Names =
+    &["x-amz-content-sha256", "x-amz-date", "x-amz-expected-bucket-owner", "x-amz-storage-class"];
+
+/// The headers of HTTP that limit a change. Like the `x-amz-*` ones, they are refused unless an operation lists them.
+pub(super) const GUARDED_HEADERS: Names =
+    &["content-range", "if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
+
+/// The fields that sign a form.
+pub(super) const SIGNED_FORM_FIELDS: Names = &["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
+
+/// Clients send these without a value, also to a listing that does not have them. They are no subresources.
+pub(super) const LISTING_PARAMETERS: Names = &[
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "key-marker",
+    "marker",
+    "max-keys",
+    "prefix",
+    "start-after",
+    "upload-id-marker",
+    "version-id-marker",
+    "versionId",
+];
+
+const CHECKSUM: Names = &[
+    "x-amz-checksum-algorithm",
+    "x-amz-checksum-crc32",
+    "x-amz-checksum-crc32c",
+    "x-amz-checksum-crc64nvme",
+    "x-amz-checksum-sha1",
+    "x-amz-checksum-sha256",
+    "x-amz-checksum-type",
+    "x-amz-sdk-checksum-algorithm",
+];
+const CHUNKED: Names = &["x-amz-decoded-content-length", "x-amz-trailer"];
+const ETAG_CONDITION: Names = &["if-match", "if-none-match"];
+const BYPASS: Names = &["x-amz-bypass-governance-retention"];
+const ACL: Names =
+    &["x-amz-acl", "x-amz-grant-full-control", "x-amz-grant-read", "x-amz-grant-read-acp", "x-amz-grant-write-acp"];
+/// Only an ACL that is set by a request of its own, or that of a bucket, can have this grant.
+const GRANT_WRITE: Names = &["x-amz-grant-write"];
+const PROPERTIES: Names = &[
+    "x-amz-meta-",
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
+    "x-amz-tagging",
+    "x-amz-website-redirect-location",
+];
+const SOURCE: Names = &["x-amz-copy-source", "x-amz-source-expected-bucket-owner"];
+const SOURCE_CONDITION: Names = &[
+    "x-amz-copy-source-if-match",
+    "x-amz-copy-source-if-modified-since",
+    "x-amz-copy-source-if-none-match",
+    "x-amz-copy-source-if-unmodified-since",
+];
+/// No object has annotations, so copying them and leaving them out are the same.
+const DIRECTIVES: Names = &["x-amz-metadata-directive", "x-amz-object-annotation-directive", "x-amz-tagging-directive"];
+/// Some clients repeat these headers of a whole transfer in each step of a multipart upload, where another step has acted on them.
+/// The AWS Common Runtime does the same with [`DIRECTIVES`] and [`SOURCE_CONDITION`].
+const REPEATED: Names = &[
+    "x-amz-checksum-algorithm",
+    "x-amz-checksum-type",
+    "x-amz-meta-",
+    "x-amz-mp-object-size",
+    "x-amz-sdk-checksum-algorithm",
+];
+
+const ACL_XML: &Element = &element!(AccessControlPolicy [
+    AccessControlList [Grant [Grantee [DisplayName EmailAddress ID URI] Permission]]
+    Owner [DisplayName ID]
+]);
+const BUCKET_XML: &Element = &element!(CreateBucketConfiguration[LocationConstraint]);
+const COMPLETION_XML: &Element = &element!(CompleteMultipartUpload [
+    Part [ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME ChecksumSHA1 ChecksumSHA256 ETag PartNumber]
+]);
+const CORS_XML: &Element = &element!(CORSConfiguration [
+    CORSRule [AllowedHeader AllowedMethod AllowedOrigin ExposeHeader ID MaxAgeSeconds]
+]);
+const DELETE_XML: &Element = &element!(Delete [Object [ETag Key LastModifiedTime Size VersionId] Quiet]);
+const HOLD_XML: &Element = &element!(LegalHold[Status]);
+/// The operation refuses transitions, and says why.
+const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
+    Rule [
+        AbortIncompleteMultipartUpload [DaysAfterInitiation]
+        Expiration [Date Days ExpiredObjectDeleteMarker]
+        Filter [
+            And [ObjectSizeGreaterThan ObjectSizeLessThan Prefix Tag [Key Value]]
+            ObjectSizeGreaterThan ObjectSizeLessThan Prefix Tag [Key Value]
+        ]
+        ID Prefix Status
+        NoncurrentVersionExpiration [NewerNoncurrentVersions NoncurrentDays]
+        NoncurrentVersionTransition [NewerNoncurrentVersions NoncurrentDays StorageClass]
+        Transition [Date Days StorageClass]
+    ]
+]);
+const LOCKING_XML: &Element =
+    &element!(ObjectLockConfiguration [ObjectLockEnabled Rule [DefaultRetention [Days Mode Years]]]);
+const RETENTION_XML: &Element = &element!(Retention [Mode RetainUntilDate]);
+pub(crate) const TAGGING_XML: &Element = &element!(Tagging [TagSet [Tag [Key Value]]]);
+const VERSIONING_XML: &Element = &element!(VersioningConfiguration [MfaDelete Status]);
+
+const READ_OBJECT: Names = &[
+    "partNumber",
+    "response-cache-control",
+    "response-content-disposition",
+    "response-content-encoding",
+    "response-content-language",
+    "response-content-type",
+    "response-expires",
+    "versionId",
+];
+
+const fn reads(name: &'static str, parameters: Names) -> Operation {
+    Operation { name, parameters, effect: Effect::Reads }
+}
+
+const fn changes(name: &'static str, parameters: Names, headers: &'static [Names], body: Payload) -> Operation {
+    Operation { name, parameters, effect: Effect::Changes { headers, body } }
+}
+
+/// All operations that the gateway serves.
+#[rustfmt::skip]
+pub(super) const OPERATIONS: &[Operation] = &[
+    changes("PutObject", &[], &[ACL, CHECKSUM, CHUNKED, DIRECTIVES, ETAG_CONDITION, PROPERTIES], Object),
+    // The fields of its form are checked like the headers of PutObject.
+    changes("PostObject", &[], &[], Form),
+    changes("CopyObject", &[], &[
+        ACL, DIRECTIVES, ETAG_CONDITION, PROPERTIES, SOURCE, SOURCE_CONDITION, &["x-amz-checksum-algorithm"],
+    ], Nothing),
+    changes("DeleteObject", &["versionId"], &[
+        BYPASS, ETAG_CONDITION, &["x-amz-if-match-last-modified-time", "x-amz-if-match-size"],
+    ], Nothing),
+    changes("DeleteObjects", &["delete"], &[BYPASS, CHECKSUM], Xml(DELETE_XML)),
+    changes("PutObjectAcl", &["acl", "versionId"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
+    changes("PutObjectLegalHold", &["legal-hold", "versionId"], &[CHECKSUM], Xml(HOLD_XML)),
+    changes("PutObjectRetention", &["retention", "versionId"], &[BYPASS, CHECKSUM], Xml(RETENTION_XML)),
+    changes("PutObjectTagging", &["tagging", "versionId"], &[CHECKSUM], Xml(TAGGING_XML)),
+    changes("DeleteObjectTagging", &["tagging", "versionId"], &[], Nothing),
+
+    changes("CreateMultipartUpload", &["uploads"], &[ACL, DIRECTIVES, PROPERTIES, REPEATED, SOURCE_CONDITION], Nothing),
+    changes("UploadPart", &["partNumber", "uploadId"], &[CHECKSUM, CHUNKED, REPEATED], Object),
+    changes("UploadPartCopy", &["partNumber", "uploadId"], &[
+        DIRECTIVES, REPEATED, SOURCE, SOURCE_CONDITION, &["x-amz-copy-source-range"],
+    ], Nothing),
+    changes("CompleteMultipartUpload", &["uploadId"], &[
+        CHECKSUM, DIRECTIVES, ETAG_CONDITION, REPEATED, SOURCE_CONDITION,
+    ], Xml(COMPLETION_XML)),
+    changes("AbortMultipartUpload", &["uploadId"], &[
+        CHECKSUM, DIRECTIVES, REPEATED, SOURCE_CONDITION, &["x-amz-if-match-initiated-time"],
+    ], Nothing),
+
+    changes("CreateBucket", &[], &[ACL, CHECKSUM, GRANT_WRITE, &["x-amz-bucket-object-lock-enabled"]], Xml(BUCKET_XML)),
+    changes("DeleteBucket", &[], &[], Nothing),
+    changes("PutBucketAcl", &["acl"], &[ACL, CHECKSUM, GRANT_WRITE], Xml(ACL_XML)),
+    changes("PutBucketCors", &["cors"], &[CHECKSUM], Xml(CORS_XML)),
+    // There are no transitions, so their minimum size changes nothing.
+    changes("PutBucketLifecycleConfiguration", &["lifecycle"], &[
+        CHECKSUM, &["x-amz-transition-default-minimum-object-size"],
+    ], Xml(LIFECYCLE_XML)),
+    // No policy takes rights from the owner.
+    changes("PutBucketPolicy", &["policy"], &[CHECKSUM, &["x-amz-confirm-remove-self-bucket-access"]], Json),
+    changes("PutBucketTagging", &["tagging"], &[CHECKSUM], Xml(TAGGING_XML)),
+    changes("PutBucketVersioning", &["versioning"], &[CHECKSUM], Xml(VERSIONING_XML)),
+    // Enabling object lock needs no token here.
+    changes("PutObjectLockConfiguration", &["object-lock"], &[
+        CHECKSUM, &["x-amz-bucket-object-lock-token"],
+    ], Xml(LOCKING_XML)),
+    changes("DeleteBucketCors", &["cors"], &[], Nothing),
+    changes("DeleteBucketEncryption", &["encryption"], &[], Nothing),
+    changes("DeleteBucketLifecycle", &["lifecycle"], &[], Nothing),
+    changes("DeleteBucketOwnershipControls", &["ownershipControls"], &[], Nothing),
+    changes("DeleteBucketPolicy", &["policy"], &[], Nothing),
+    changes("DeleteBucketReplication", &["replication"], &[], Nothing),
+    changes("DeleteBucketTagging", &["tagging"], &[], Nothing),
+    changes("DeleteBucketWebsite", &["website"], &[], Nothing),
+    changes("DeletePublicAccessBlock", &["publicAccessBlock"], &[], Nothing),
+
+    reads("GetObject", READ_OBJECT),
+    reads("HeadObject", READ_OBJECT),
+    reads("GetObjectAcl", &["acl", "versionId"]),
+    reads("GetObjectAttributes", &["attributes", "versionId"]),
+    reads("GetObjectLegalHold", &["legal-hold", "versionId"]),
+    reads("GetObjectRetention", &["retention", "versionId"]),
+    reads("GetObjectTagging", &["tagging", "versionId"]),
+
+    reads("ListBuckets", &["bucket-region", "continuation-token", "max-buckets", "prefix"]),
+    reads("ListObjects", &["delimiter", "encoding-type", "marker", "max-keys", "prefix"]),
+    reads("ListObjectsV2", &[
+        "list-type", "continuation-token", "delimiter", "encoding-type", "fetch-owner", "max-keys", "prefix", "start-after",
+    ]),
+    reads("ListObjectVersions", &[
+        "versions", "delimiter", "encoding-type", "key-marker", "max-keys", "prefix", "version-id-marker",
+    ]),
+    reads("ListMultipartUploads", &[
+        "uploads", "delimiter", "encoding-type", "key-marker", "max-uploads", "prefix", "upload-id-marker",
+    ]),
+    reads("ListParts", &["uploadId", "max-parts", "part-number-marker"]),
+
+    reads("HeadBucket", &[]),
+    reads("GetBucketAccelerateConfiguration", &["accelerate"]),
+    reads("GetBucketAcl", &["acl"]),
+    reads("GetBucketCors", &["cors"]),
+    reads("GetBucketEncryption", &["encryption"]),
+    reads("GetBucketLifecycleConfiguration", &["lifecycle"]),
+    reads("GetBucketLocation", &["location"]),
+    reads("GetBucketLogging", &["logging"]),
+    reads("GetBucketNotificationConfiguration", &["notification"]),
+    reads("GetBucketOwnershipControls", &["ownershipControls"]),
+    reads("GetBucketPolicy", &["policy"]),
+    reads("GetBucketPolicyStatus", &["policyStatus"]),
+    reads("GetBucketReplication", &["replication"]),
+    reads("GetBucketRequestPayment", &["requestPayment"]),
+    reads("GetBucketTagging", &["tagging"]),
+    reads("GetBucketVersioning", &["versioning"]),
+    reads("GetBucketWebsite", &["website"]),
+    reads("GetObjectLockConfiguration", &["object-lock"]),
+    reads("GetPublicAccessBlock", &["publicAccessBlock"]),
+];

@@ -1,6 +1,7 @@
 //! The actors of a metadata node. They never touch the bytes of files.
 
 pub mod event_log;
+pub mod key_gate;
 pub mod lifecycle_actor;
 pub mod namespace;
 pub mod node_watcher;

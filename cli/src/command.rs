@@ -7,6 +7,7 @@ pub mod cluster_name;
 pub mod command_line;
 pub mod confirmation;
 pub mod connect;
+pub mod descent;
 pub mod exit;
 pub mod failure;
 pub mod help;

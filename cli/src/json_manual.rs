@@ -27,10 +27,10 @@ use crate::view::json::line;
 use crate::view::json::tests::{directory_info, file_info};
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport, GrantReport,
-    GroupMembersReport, LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport,
-    QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
-    UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
+    CredentialReport, DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport,
+    GrantReport, GroupMembersReport, LeaderlessReport, ListReport, NodeDetailReport, NodesReport, ProcessesReport,
+    PurgeReport, QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport,
+    TransferTotalsReport, UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
 };
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
@@ -108,6 +108,7 @@ fn sections() -> Vec<Section> {
         Section::new("list, ls").prints::<ListReport>("One object.").example(&example_listing()),
         Section::new("list --all").prints::<UploadListReport>("The object of `list` has these fields in addition."),
         Section::new("list --deleted").prints::<DeletedListReport>("One object."),
+        Section::new("certs list").prints::<CredentialReport>("One line per credential."),
         Section::new("purge").prints::<PurgeReport>("One line."),
         Section::new("stat FILE").prints::<StatReport>("One object."),
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),

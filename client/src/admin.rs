@@ -1,10 +1,12 @@
 //! The [`Admin`] operations, which show and change the cluster itself.
 
+mod credential;
 mod keeper;
 mod retirement;
 mod revocation;
 mod upgrade;
 
+pub use credential::PreparedDescent;
 pub use keeper::LostKeeper;
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;

@@ -236,7 +236,11 @@ impl ClientError {
             ClientError::Refused(Refusal::UnknownUser { .. }) => ErrorKind::NotFound,
             ClientError::Refused(Refusal::UserExists { .. }) => ErrorKind::AlreadyExists,
             ClientError::Refused(
-                Refusal::AccessDenied { .. } | Refusal::NotObserver { .. } | Refusal::NotPermitted | Refusal::Revoked,
+                Refusal::AccessDenied { .. }
+                | Refusal::NotObserver { .. }
+                | Refusal::NotPermitted
+                | Refusal::Revoked
+                | Refusal::KeyNotAdmitted { .. },
             ) => ErrorKind::Denied,
             ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
                 ErrorKind::Quota

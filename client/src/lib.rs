@@ -71,7 +71,7 @@ mod writer;
 
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
-pub use admin::{Admin, ClusterNodes, DrainProgress, LostKeeper, MemberDescriptions, UpgradeStatus};
+pub use admin::{Admin, ClusterNodes, DrainProgress, LostKeeper, MemberDescriptions, PreparedDescent, UpgradeStatus};
 pub use bucket::Buckets;
 pub use client::Client;
 pub use copying::CopiedFiles;

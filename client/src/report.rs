@@ -9,6 +9,7 @@
 //! Deliberately absent: requests to the cluster, and tables for terminals.
 
 mod access;
+mod credential;
 mod diagnosis;
 mod event;
 mod file;
@@ -27,6 +28,7 @@ mod usage;
 mod verify;
 
 pub use access::*;
+pub use credential::*;
 pub use diagnosis::*;
 pub use event::*;
 pub use file::*;
@@ -38,7 +40,7 @@ pub use process::*;
 pub use session::*;
 pub use settings::*;
 pub use status::*;
-pub use timestamp::rfc3339;
+pub use timestamp::{parse_utc, rfc3339};
 pub use transfer::*;
 pub use upgrade::*;
 pub use usage::*;

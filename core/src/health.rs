@@ -18,8 +18,8 @@ mod tests;
 
 pub use cause::RefusalCause;
 pub use finding::{
-    EXPIRY_WARNING, MACHINES_MIN, SPACE_LOW_PERCENT, certificate_problems, disk_problems, is_backup_recent,
-    joining_problems, limit_problems, member_problems, write_problems,
+    EXPIRY_WARNING, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems, certificate_problems, disk_problems,
+    is_backup_recent, joining_problems, limit_problems, member_problems, write_problems,
 };
 pub use kind::{Finder, Impact, ProblemKind, Severity};
 pub use majority::{Majority, member_host};
@@ -129,6 +129,10 @@ pub enum Problem {
     StorageDiskErrors(Vec<NodeId>),
     /// The build of the leader supports this format level, and the cluster has a lower one.
     UpgradeNotFinalized(FormatLevel),
+    /// After a recovery, clients wait until these storage nodes have returned their revocation lists.
+    RevocationsAwaited(Vec<NodeId>),
+    /// This many keys have been refused since a recovery, and wait for an administrator.
+    KeysWaiting(u64),
 }
 
 impl Problem {
@@ -161,6 +165,8 @@ impl Problem {
             Problem::IssuerExposed(_) => ProblemKind::IssuerExposed,
             Problem::IssuerLost => ProblemKind::IssuerLost,
             Problem::KeysUnknown(_) => ProblemKind::KeysUnknown,
+            Problem::RevocationsAwaited(_) => ProblemKind::RevocationsAwaited,
+            Problem::KeysWaiting(_) => ProblemKind::KeysWaiting,
             Problem::NoLeader => ProblemKind::NoLeader,
             Problem::Unreachable => ProblemKind::Unreachable,
             Problem::CertificateExpires(..) => ProblemKind::CertificateExpires,
@@ -219,7 +225,9 @@ impl Problem {
             | Problem::KeysUnknown(_) => Some(self),
             Problem::ChunksOnOneHost(chunks) => Some(Problem::ChunksUnderReplicated(chunks)),
             Problem::StorageDisksFull(nodes) => Some(Problem::StorageNodesDegraded(nodes.len() as u64)),
+            Problem::RevocationsAwaited(_) => Some(Problem::UploadsRefused(Refusal::Unavailable)),
             Problem::MajorityOnOneHost(_)
+            | Problem::KeysWaiting(_)
             | Problem::NoRecentBackup
             | Problem::MetadataDisksFull(_)
             | Problem::MetadataNodesBehind(_)

@@ -11,6 +11,7 @@ pub mod backoff;
 pub mod build;
 pub mod capacity;
 pub mod checksum;
+pub mod descent;
 pub mod disk_errors;
 pub mod encoding;
 pub mod format;

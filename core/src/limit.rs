@@ -436,7 +436,7 @@ const _: () = {
             + LIST_PAGE_BYTES_MAX
             < MESSAGE_BYTES_MAX
     );
-    assert!(REVOCATIONS_PAGE_MAX * 128 < COMMAND_BYTES_MAX, "a page of the longest names fits the log");
+    assert!(REVOCATIONS_PAGE_MAX * 160 < COMMAND_BYTES_MAX, "a page of the longest names fits the log");
     assert!(EXTENTS_PAGE_MAX * 64 < MESSAGE_BYTES_MAX);
     assert!(COMMIT_RANGES_MAX * 16 + NAME_BYTES_MAX < COMMAND_BYTES_MAX * 3 / 4, "a commit fits the log");
     assert!(RANGE_EXTENTS_CROWDED.is_multiple_of(CROWDED_REPORT_EXTENTS) && RANGE_EXTENTS_CROWDED < RANGE_EXTENTS_MAX);

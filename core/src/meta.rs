@@ -21,7 +21,7 @@
 //! that were deleted in its range, so the cost of an entry would depend on earlier ones. Therefore directories count
 //! their entries, and the first key of each queue is remembered. Exceptions are short ranges: the extents that a commit
 //! changes, the links of one file, the users of one blob, the files of one session, the removals of one name, the versions
-//! of one object, the parts of one multipart upload, and the invitations.
+//! of one object, the parts of one multipart upload, the invitations, the keys of one host, and those that wait for admission.
 //!
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
@@ -54,6 +54,7 @@ pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
+pub use cluster::admission::{KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, judge_key};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{Enrol, Enrolment, RecordHolder, host_of, nodes_of_host, nodes_without_host};
@@ -62,7 +63,8 @@ pub use cluster::issuer::{holders, is_replaced, issuers, renewable_holder, signi
 pub use cluster::membership::{Initialise, RegisterNode};
 pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret};
 pub use cluster::request::{RecordRequest, was_executed};
-pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations};
+pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
+pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations, revocations_up_to};
 pub use cluster::storage_nodes::StorageNodes;
 pub use cluster::upgrade::{check_build, format_level};
 pub use commit::checked::{CheckedCommit, CheckedUpload};

@@ -8,7 +8,7 @@
 
 use crate::encoding;
 use crate::format::{FormatLevel, UnsupportedLevel};
-use crate::id::{Epoch, NodeId, NodeName};
+use crate::id::{Epoch, KeyId, NodeId, NodeName};
 use crate::limit::{DEPTH_MAX, DIRECTORY_GRANTS_MAX, NAME_BYTES_MAX, USER_GROUPS_MAX};
 use crate::model::{BucketRefusal, JoinRefusal, QuotaExcess, Right, SharedHome};
 use crate::name::NameBytes;
@@ -409,6 +409,37 @@ pub enum Refusal {
     /// Somebody else would have rights on the home directory of a new user.
     #[error("{0}")]
     HomeShared(Box<SharedHome>),
+    /// The metadata was recovered, and does not know the key of the sender.
+    #[error(
+        "the cluster has not known this key since its recovery; an administrator can run `dfs-cli certs admit {key}`"
+    )]
+    KeyNotAdmitted {
+        /// The key.
+        key: KeyId,
+    },
+    /// The metadata was recovered, and may lack revocations that only these storage nodes have.
+    #[error(
+        "after a recovery, clients wait until all storage nodes have returned their revocation lists; missing: {}{}",
+        NodeName::storage(*first),
+        if *nodes > 1 { format!(" and {} more", nodes - 1) } else { String::new() }
+    )]
+    RevocationsAwaited {
+        /// One of the nodes.
+        first: NodeId,
+        /// Their number.
+        nodes: u32,
+    },
+    /// The removal of a host would revoke the key of the administrator who asks for it.
+    #[error(
+        "your own key was made on this host, and would end with it; use another administrator, which `dfs-cli certs admin` makes"
+    )]
+    OwnKeyOnHost,
+    /// The key that was to be admitted is revoked, or its user is removed.
+    #[error("the key {key} was revoked, or its user was removed")]
+    KeyRevoked {
+        /// The key.
+        key: KeyId,
+    },
 }
 
 /// Maximum length of the text of an unknown refusal, in characters.
@@ -454,6 +485,7 @@ impl Refusal {
                 | Refusal::StoreFailed
                 | Refusal::Internal
                 | Refusal::TrashFull
+                | Refusal::RevocationsAwaited { .. }
                 | Refusal::Unknown { is_retryable: true, .. }
         )
     }

@@ -90,6 +90,7 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         | Refusal::CopiesPending { .. }
         | Refusal::RecoveryNeeded
         | Refusal::Late { .. }
+        | Refusal::KeyNotAdmitted { .. }
         | Refusal::Revoked => unavailable(&refusal),
         _ if refusal.is_retryable() && refusal != Refusal::Internal => unavailable(&refusal),
         _ => internal(&refusal),

@@ -5,6 +5,7 @@ use crate::parts::{NodeParts, RoleParts};
 use crate::settings::{NodeSettings, RoleSettings};
 use crate::tree;
 use dfs_actors::metadata::event_log::EventLog;
+use dfs_actors::metadata::key_gate::KeyGate;
 use dfs_actors::metadata::namespace::{IdPool, NamespaceArguments};
 use dfs_actors::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use dfs_actors::metadata::repair_scheduler::RepairHandle;
@@ -216,6 +217,7 @@ impl Opening<'_> {
         Ok(RoleParts::Metadata(NamespaceArguments {
             scope: world.scope.clone(),
             revocations: RevocationFollower::new(raft.clone(), endpoint.clone()),
+            keys: KeyGate::new(raft.clone(), endpoint.clone()),
             raft,
             endpoint: endpoint.clone(),
             watcher: WatcherHandle::default(),

@@ -5,6 +5,7 @@ use crate::node::{StartError, lock, open_level};
 use crate::settings::{NodeSettings, RoleSettings};
 use dfs_core::format::LevelRange;
 use dfs_core::id::{ClusterId, NodeId};
+use dfs_core::model::RecoveryAdmin;
 use dfs_engine::disk::directory::open_to_read;
 use dfs_engine::raft::{RecoverRaft, RecoveredState, RecoveryError, RecoverySource, backup};
 use dfs_transport::endpoint::{Endpoint, EndpointSettings};
@@ -16,7 +17,8 @@ use std::path::Path;
 
 /// Makes this metadata node the only member of the metadata cluster, and begins a new history with the metadata of
 /// `source`. `lost` are the other metadata nodes that are known to have lost their disks for good. A backup must be of
-/// `cluster`, if that is given.
+/// `cluster`, if that is given. The cluster serves `admin` at once, and other clients when the storage nodes have returned their
+/// revocation lists.
 ///
 /// Call this only if a majority of the metadata nodes has lost its data for good. Then start this node as usual, and the
 /// others with empty data directories.
@@ -29,6 +31,7 @@ pub fn recover(
     source: RecoverySource,
     lost: BTreeSet<NodeId>,
     cluster: Option<ClusterId>,
+    admin: Option<RecoveryAdmin>,
 ) -> BoxFuture<'_, Result<Result<RecoveredState, RecoveryError>, StartError>> {
     let Environment { world, identity, disk, stores, build, .. } = environment;
     let address = settings.advertise.unwrap_or(settings.listen);
@@ -54,6 +57,7 @@ pub fn recover(
                 source,
                 lost,
                 cluster,
+                admin,
                 levels,
             };
             Ok(recovery.run().await)

@@ -53,7 +53,8 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
     let NamespaceArguments { scope, raft, repair, events, entropy, .. } = namespace.clone();
     let (endpoint, revocations) = (parts.endpoint.clone(), namespace.revocations.clone());
-    let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint, revocations };
+    let keys = namespace.keys.clone();
+    let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint, revocations, keys };
     let repair_arguments =
         RepairArguments { scope: scope.clone(), raft: raft.clone(), handle: repair.clone(), events: events.clone() };
     let (session_seat, handle) = (namespace.sessions.seat.clone(), namespace.sessions.clone());
@@ -67,6 +68,7 @@ fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child
         raft,
         repair,
         endpoint: parts.endpoint.clone(),
+        keys: namespace.keys.clone(),
         backups: namespace.backups.clone(),
         freed: namespace.freed.clone(),
         events,

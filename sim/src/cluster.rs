@@ -20,7 +20,9 @@ use crate::test_cluster::ACTORS_STAY;
 use crate::verdict::{AnyError, Failure, Verdict};
 use crate::world::SimWorld;
 use dfs_actors::runtime::supervisor::GaveUp;
+use dfs_core::id::KeyId;
 use dfs_core::id::{ClusterId, NodeId, Role};
+use dfs_core::model::KeyHolder;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::metadata::{DescribeNode, Health, WhoLeads};
 use dfs_nodes::InitialiseCluster;
@@ -30,6 +32,7 @@ use dfs_nodes::settings::{
 use dfs_transport::address::HostAddress;
 use dfs_transport::authority::Authority;
 use dfs_transport::identity::Identity;
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -77,6 +80,8 @@ pub struct Cluster {
     /// The storage nodes, sorted by node id.
     pub storage: Vec<Member>,
     pub gateways: Vec<Rc<Gateway>>,
+    /// The keys of the users and gateways.
+    pub client_keys: Vec<(KeyId, KeyHolder)>,
     /// The key that has signed the first certificates.
     pub authority: Rc<Authority>,
 }
@@ -99,9 +104,13 @@ impl Cluster {
         let authority =
             if shape.has_root { Authority::create_root(&life.world)? } else { Authority::create(&life.world)? };
         let now = life.world.wall_clock.now();
+        let client_keys = RefCell::new(Vec::new());
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;
-            Ok(Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?)
+            let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
+            let holder = KeyHolder { role, name: name.to_owned(), host: None };
+            client_keys.borrow_mut().extend(role.is_client().then(|| (identity.key_id(), holder)));
+            Ok(identity)
         };
         let mut member = |role: RoleSettings, id: u64| -> Result<Member, AnyError> {
             let identity = issue(role.role(), &id.to_string())?;
@@ -137,7 +146,10 @@ impl Cluster {
         };
         let gateways = (1..=gateways).map(gateway).collect::<Result<_, _>>()?;
         office.crash(Crash::Process, || {});
-        Ok((Cluster { metadata, storage, gateways, authority: Rc::new(authority) }, users))
+        Ok((
+            Cluster { metadata, storage, gateways, client_keys: client_keys.take(), authority: Rc::new(authority) },
+            users,
+        ))
     }
 
     /// Puts each `nodes_per_host` consecutive storage nodes on one host, from their next start on. Each keeps its own address

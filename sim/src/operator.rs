@@ -139,9 +139,10 @@ pub async fn replace_metadata(
         cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
     }
     let source = backup.map_or(Ok(RecoverySource::Own), |backup| backup_file(cluster, survivor, backup))?;
-    cluster.recover_metadata(survivor, source).await?;
+    cluster.recover_metadata(survivor, source, judge.user).await?;
     cluster.recover_all().await?;
     cluster.until_whole(judge.user).await?;
+    cluster.admit_clients(judge.user).await?;
     cluster.forget_history(stored)
 }
 
@@ -152,7 +153,7 @@ pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
 }
 
 /// Returns a backup as a file that a recovery on `node` can read.
-fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<RecoverySource, AnyError> {
+pub fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<RecoverySource, AnyError> {
     let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
     file.write_at(0, &[IoSlice::new(backup)])?;
     Ok(RecoverySource::Backup(file))

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod concurrency;
+mod credentials;
 mod directories;
 mod disks;
 mod joining;

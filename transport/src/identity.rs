@@ -172,6 +172,8 @@ pub struct PeerCertificate {
     pub key: KeyId,
     /// When the certificate or an intermediate one expires.
     pub expires: WallTime,
+    /// The start of the certificate's validity, if no issuer of the cluster has signed it. A stolen issuer could write any time.
+    pub signed_after: Option<WallTime>,
     /// The keys of all intermediate certificates that the peer has sent.
     pub issuers: Vec<KeyId>,
     /// The earliest history in which one of them was made. Absent unless the cluster signs its certificates.
@@ -185,7 +187,10 @@ impl PeerCertificate {
         let expires = chain.chunks(1).map(last_expiry).min()?;
         let issuers = chain[1..].iter().map(key_id).collect::<Option<_>>()?;
         let history = chain[1..].iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
-        Some(PeerCertificate { peer: PeerIdentity::of_certificate(own)?, key: key_id(own)?, expires, issuers, history })
+        let start = x509_parser::parse_x509_certificate(own).ok()?.1.validity().not_before.timestamp();
+        let signed_after = history.is_none().then(|| WallTime(u64::try_from(start).unwrap_or(0).saturating_mul(1000)));
+        let (peer, key) = (PeerIdentity::of_certificate(own)?, key_id(own)?);
+        Some(PeerCertificate { peer, key, expires, signed_after, issuers, history })
     }
 }
 

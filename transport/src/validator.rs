@@ -100,6 +100,8 @@ impl PeerValidator {
                     Revoked::Key(key) => list.keys.insert(*key),
                     Revoked::Member(node) => list.removed.insert(*node),
                     Revoked::IssuersBefore(history) => list.histories.insert(*history),
+                    // No connection is made with these.
+                    Revoked::AccessKey(..) | Revoked::Rights { .. } => false,
                 };
             }
         }

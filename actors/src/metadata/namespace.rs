@@ -16,6 +16,7 @@ mod access;
 mod access_key;
 mod backup;
 mod commit;
+mod credential;
 mod forward;
 mod joining;
 mod keeper;
@@ -35,6 +36,7 @@ pub use problem::QuotaCount;
 pub use small_file::IdPool;
 
 use crate::metadata::event_log::EventLog;
+use crate::metadata::key_gate::{KeyGate, Passage, Sender};
 use crate::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use crate::metadata::repair_scheduler::RepairHandle;
 use crate::metadata::revocation_follower::RevocationFollower;
@@ -116,6 +118,8 @@ pub struct NamespaceArguments {
     pub backups: BackupNodes,
     /// Knows which senders are revoked.
     pub revocations: RevocationFollower,
+    /// Knows which keys the cluster accepts.
+    pub keys: KeyGate,
     /// The source of random numbers for the choice of storage nodes.
     pub entropy: Entropy,
     /// Blob numbers for small files.
@@ -159,18 +163,27 @@ impl NamespaceArguments {
         if audit::is_enabled() {
             inbound.key_user = inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
         }
+        let sender = Sender::of(&inbound);
         let admission = async {
-            if !DIAGNOSIS.contains(&inbound.method) {
+            let is_diagnosis = DIAGNOSIS.contains(&inbound.method);
+            if !is_diagnosis {
                 raft.check_history()?;
                 // The last leader may have revoked the key of the sender.
                 raft.settle().await?;
             }
             self.revocations.check(&inbound.peer, inbound.key).await?;
-            self.check_observer(inbound.method, client).await
+            // The leader checks a forwarded request when it arrives there.
+            let passage = match inbound.method {
+                ForwardRequest::METHOD => Passage::Unchecked,
+                _ => self.keys.check(&sender, is_diagnosis).await?,
+            };
+            self.check_observer(inbound.method, client).await.map(|()| passage)
         };
-        if let Err(refusal) = inbound.exchange.keep_alive_while(admission).await {
-            return refuse(inbound, refusal).await;
-        }
+        let client = &match inbound.exchange.keep_alive_while(admission).await {
+            Ok(Passage::Listed) => caller.with_key(inbound.key),
+            Ok(Passage::Unchecked) => caller,
+            Err(refusal) => return refuse(inbound, refusal).await,
+        };
         if let Some(Err(refusal)) = inbound.seen.map(|seen| seen.check_recent(raft.leader_time()?)) {
             // This is how a gateway learns the time, so it is nothing for the audit log.
             return drop(inbound.exchange.refuse(refusal).await);
@@ -316,8 +329,11 @@ impl NamespaceArguments {
                 respond(inbound, |request, _| self.revoke_key(request, client, sender)).await;
             }
             ListRevocations::METHOD => {
-                respond(inbound, |ListRevocations { first }, _| raft.read(move |view| meta::revocations(view, first)))
-                    .await;
+                let level = inbound.build.levels.newest;
+                respond(inbound, |ListRevocations { first }, _| {
+                    raft.read(move |view| meta::revocations_up_to(view, level, first))
+                })
+                .await;
             }
             Once::<AddUser>::METHOD => respond(inbound, |request, _| self.add_user(request, client)).await,
             Once::<RemoveUser>::METHOD => self.change::<RemoveUser>(inbound, client).await,

@@ -19,6 +19,7 @@ pub use backup_nodes::BackupNodes;
 pub use freed_space::FreedSpace;
 
 use crate::metadata::event_log::EventLog;
+use crate::metadata::key_gate::KeyGate;
 use crate::metadata::repair_scheduler::{Observation, RepairHandle};
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::{AskError, Seat};
@@ -146,6 +147,8 @@ pub struct WatcherArguments {
     pub raft: RaftHandle,
     /// The endpoint of this node, which signs the revocation list.
     pub endpoint: Endpoint,
+    /// Lists the keys of storage nodes at their first use.
+    pub keys: KeyGate,
     /// The handle through which others reach this actor.
     pub handle: WatcherHandle,
     /// Plans copies when nodes fail. The watcher sends it the health of all storage nodes.

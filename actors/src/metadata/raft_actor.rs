@@ -8,6 +8,7 @@
 //! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored metadata contains
 //! deadlines, the leader writes the time to the log every ten seconds.
 
+use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::seat::Seat;
@@ -50,6 +51,8 @@ pub struct RaftArguments {
     pub endpoint: Endpoint,
     /// Passes the revocation list to the endpoint. The actor runs it.
     pub revocations: RevocationFollower,
+    /// Has the key of this node listed. The actor runs that.
+    pub keys: KeyGate,
 }
 
 /// The state of a running [`RaftActor`].
@@ -57,7 +60,7 @@ pub struct RaftActorState {
     scope: Scope,
     raft: RaftHandle,
     #[allow(dead_code, reason = "held: they end with the actor")]
-    tasks: [OwnedTask<()>; 6],
+    tasks: [OwnedTask<()>; 7],
 }
 
 impl Actor for RaftActor {
@@ -68,7 +71,7 @@ impl Actor for RaftActor {
     async fn pre_start(
         &self,
         me: ActorRef<RaftMessage>,
-        RaftArguments { scope, raft, endpoint, revocations }: RaftArguments,
+        RaftArguments { scope, raft, endpoint, revocations, keys }: RaftArguments,
     ) -> Result<RaftActorState, ActorProcessingErr> {
         // The listener starts later, so it refuses revoked peers from its start. After a failure, the task tries again.
         let _ = revocations.catch_up().await;
@@ -84,6 +87,7 @@ impl Actor for RaftActor {
             fail_when(&scope, me, outdated),
             scope.spawn(learn_cluster(raft.clone(), endpoint)).owned(),
             scope.spawn(revocations.follow()).owned(),
+            scope.spawn(keys.list_own_key()).owned(),
             scope.spawn(tick(raft.clone())).owned(),
             scope.spawn(raft.clone().watch_members()).owned(),
         ];

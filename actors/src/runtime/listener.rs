@@ -220,7 +220,7 @@ fn unwrap_forwarded(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     }
     let client = PeerIdentity::new(inbound.peer.domain, role, &client);
     inbound.peer = client.map_err(|_| Refusal::Malformed)?;
-    (inbound.key, inbound.build) = (key, build);
+    (inbound.key, inbound.signed_after, inbound.build) = (key, None, build);
     inbound.exchange.limit_level(build.levels.newest);
     (inbound.method, inbound.version, inbound.message) = (request.method, request.version, request.message.into());
     Ok(())

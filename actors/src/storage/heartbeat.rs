@@ -195,7 +195,7 @@ impl HeartbeatArguments {
             let ended = tokio::select! {
                 biased;
                 ended = self.send_heartbeat(&leader, &registered, &position, &mut leaving) => ended,
-                never = self.revocations.follow(&leader) => match never {},
+                never = self.revocations.follow(&leader, registered.incarnation) => match never {},
             };
             if let Err(error) = ended {
                 return error;

@@ -2,12 +2,17 @@
 //!
 //! The saved list applies from the start of the process, even if no leader responds. After each registration, the node fetches
 //! the whole list again. If the metadata lacks entries that the node has, a recovery has lost them, and the node returns them.
+//! Then it reports that, because clients wait for it. A page whose signer is revoked is fetched again.
 //!
 //! The `HeartbeatActor` runs the keeper, and reports the length of the leader's list. Heartbeats do not wait for it.
 
+use dfs_core::format::{Behaviour, FormatLevel};
+use dfs_core::id::Incarnation;
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::membership::{FetchRevocations, HeartbeatReply, ReturnRevocations, SignedRevocations};
+use dfs_core::wire::membership::{
+    FetchRevocations, HeartbeatReply, ReportRevocations, ReturnRevocations, SignedRevocations,
+};
 use dfs_engine::disk::Disk;
 use dfs_engine::revocation_file;
 use dfs_transport::endpoint::Endpoint;
@@ -41,14 +46,20 @@ struct KeptList {
     fetched: Vec<SignedRevocations>,
     /// The length of the leader's list.
     listed: u64,
+    /// The format level of the cluster.
+    level: FormatLevel,
     is_unsaved: bool,
 }
 
 impl KeptList {
     /// Returns the number of the first page that is missing or incomplete, if the leader has more entries.
     fn next_page(&self) -> Option<usize> {
-        let entries: usize = self.fetched.iter().map(|page| page.entries.len()).sum();
+        let entries = self.fetched_entries();
         ((entries as u64) < self.listed).then_some(entries / REVOCATIONS_PAGE_MAX)
+    }
+
+    fn fetched_entries(&self) -> usize {
+        self.fetched.iter().map(|page| page.entries.len()).sum()
     }
 
     /// Returns the earlier pages with entries that the leader lacks, and drops the others.
@@ -80,31 +91,86 @@ impl RevocationKeeper {
     /// Takes the members of the metadata cluster and the length of the list from the reply to a heartbeat.
     pub(crate) fn take_reply(&self, reply: &HeartbeatReply) {
         self.endpoint.validator().set_members(reply.members.iter().map(|member| member.node).collect());
-        self.list.lock().listed = reply.revocations;
+        {
+            let mut list = self.list.lock();
+            (list.listed, list.level) = (reply.revocations, reply.level);
+        }
         self.heartbeat.notify_one();
     }
 
     /// Follows the list of the leader, from a registration on. Never returns.
-    pub(crate) async fn follow(&self, leader: &MetadataLeader) -> std::convert::Infallible {
+    pub(crate) async fn follow(&self, leader: &MetadataLeader, incarnation: Incarnation) -> std::convert::Infallible {
         {
             let KeptList { earlier, fetched, .. } = &mut *self.list.lock();
             earlier.append(fetched);
         }
-        let mut has_warned = false;
+        let (mut has_warned, mut reported, mut checked) = (false, None, 0);
         loop {
             self.heartbeat.notified().await;
-            if let Err(error) = self.update(leader).await {
-                tracing::debug!(%error, "the revocation list was not updated; trying again");
-            }
+            let updated = self.update(leader, &mut checked).await;
             match self.save().await {
                 Ok(()) => has_warned = false,
                 Err(_) if std::mem::replace(&mut has_warned, true) => {}
                 Err(error) => tracing::warn!(%error, "cannot save the revocation list; trying again"),
             }
+            if let Err(error) = async {
+                updated?;
+                self.report(leader, incarnation, &mut reported).await
+            }
+            .await
+            {
+                tracing::debug!(%error, "the revocation list was not updated; trying again");
+            }
         }
     }
 
-    async fn update(&self, leader: &MetadataLeader) -> Result<(), CallError> {
+    /// Reports that the leader has all entries of this node, unless that was `reported` before with the same saved entries.
+    async fn report(
+        &self,
+        leader: &MetadataLeader,
+        incarnation: Incarnation,
+        reported: &mut Option<u64>,
+    ) -> Result<(), CallError> {
+        let saved = match &*self.list.lock() {
+            list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
+            // Clients must not wait for a disk that is full.
+            KeptList { is_unsaved: true, .. } => 0,
+            list => list.fetched_entries() as u64,
+        };
+        if *reported != Some(saved) {
+            leader.call(&ReportRevocations { incarnation, saved }, |_| CALL_WITHIN).await?;
+            *reported = Some(saved);
+        }
+        Ok(())
+    }
+
+    /// Fetches the new entries, and returns the lost ones. `checked` is the number of entries when the signers were last checked.
+    async fn update(&self, leader: &MetadataLeader, checked: &mut usize) -> Result<(), CallError> {
+        self.fetch(leader).await?;
+        let entries = self.list.lock().fetched_entries();
+        if entries != *checked {
+            self.set_aside_invalid_pages();
+            self.fetch(leader).await?;
+            *checked = entries;
+        }
+        self.return_lost(leader).await
+    }
+
+    /// Makes the node fetch the list again from the first page whose signer could not connect any more. A leader would refuse that
+    /// page after a recovery. The last page is always new.
+    fn set_aside_invalid_pages(&self) {
+        let Some(cluster) = self.endpoint.cluster() else { return };
+        let pages = self.list.lock().fetched.clone();
+        let is_invalid = |page: &SignedRevocations| {
+            self.endpoint.signer(&SignedRevocations::message(cluster.id, &page.entries), &page.signature).is_none()
+        };
+        if let Some(first) = pages.split_last().and_then(|(_, older)| older.iter().position(is_invalid)) {
+            let KeptList { earlier, fetched, .. } = &mut *self.list.lock();
+            earlier.extend(fetched.drain(first..));
+        }
+    }
+
+    async fn fetch(&self, leader: &MetadataLeader) -> Result<(), CallError> {
         let next_page = || self.list.lock().next_page();
         while let Some(number) = next_page() {
             let first = (number * REVOCATIONS_PAGE_MAX) as u64;
@@ -120,6 +186,10 @@ impl RevocationKeeper {
                 break;
             }
         }
+        Ok(())
+    }
+
+    async fn return_lost(&self, leader: &MetadataLeader) -> Result<(), CallError> {
         let lost = self.list.lock().lost_pages();
         for page in lost {
             match leader.call(&ReturnRevocations(page.clone()), |_| CALL_WITHIN).await {

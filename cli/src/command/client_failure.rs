@@ -162,6 +162,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::CrossesMark) => {
             "a file has several names (hard links); copy it, and delete the source"
         }
+        ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
+            "start them; if they are lost, the administrator of the recovery runs `dfs-cli certs admit --without NODE`"
+        }
         ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
         ClientError::Refused(Refusal::TooManyRevocations) => "create a new authority, and issue all certificates again",
         ClientError::Refused(Refusal::Overloaded) => "try again later",

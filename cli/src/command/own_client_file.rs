@@ -5,8 +5,10 @@ use crate::command::failure::Failure;
 use crate::lab::launcher::Layout;
 use crate::local::base_directory::BaseDirectory;
 use crate::local::local_file;
+use crate::machine::directory::MachineArgs;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::Client;
 use dfs_client::cluster::{ClusterFile, FILE_NAME, Pem};
 use dfs_core::id::ClusterId;
 use dfs_transport::address::HostAddress;
@@ -66,6 +68,14 @@ pub fn write(
         identity.key_id()
     );
     local_file::replace(path, text.as_bytes(), 0o600)
+}
+
+/// Tells the cluster that the key of `client` was made on this machine, if that is one of its hosts and this user can see that.
+pub async fn record_host(client: &Client, machine: &MachineArgs, cluster: ClusterId) {
+    let Some(host) = machine.host_in(cluster) else { return };
+    if let Err(error) = client.admin().set_key_host(&host).await {
+        note(format_args!("warning: this key will not end when the host {host} is removed: {error}"));
+    }
 }
 
 /// Says how commands use a new client file.

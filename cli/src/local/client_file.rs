@@ -13,6 +13,7 @@ use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{ClusterId, Role};
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::KeyHolder;
 use dfs_transport::identity::IdentityPart;
 use dfs_transport::world::World;
 use rustix::fs::{Access, access};
@@ -112,6 +113,14 @@ impl ClientFileArgs {
 }
 
 impl PreparedClientFile {
+    /// Lets the cluster list the key with its maker, and writes the client file.
+    pub async fn issue(self, client: &Client) -> Result<IssuedClientFile, Failure> {
+        let identity = self.file.identity().map_err(ClientError::from)?;
+        let holder = KeyHolder { role: identity.peer().role, name: identity.peer().name.clone(), host: None };
+        client.admin().admit_key(identity.key_id(), Some(holder)).await?;
+        self.write()
+    }
+
     /// Writes the client file with mode 0600. The directory of the authority keeps its certificate, but not its key.
     pub fn write(self) -> Result<IssuedClientFile, Failure> {
         let PreparedClientFile { file, directory } = self;

@@ -12,6 +12,7 @@ use crate::local::local_file;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_core::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
 use dfs_transport::key::{OwnKey, certificates_pem};
@@ -54,6 +55,12 @@ impl MachineArgs {
     /// Returns true if the machine has joined a cluster, as far as this user can see.
     pub fn has_joined(&self) -> bool {
         self.path().join(FILE).exists()
+    }
+
+    /// Returns the name of this machine in `cluster`, if it has joined that one, as far as this user can see.
+    pub fn host_in(&self, cluster: ClusterId) -> Option<String> {
+        let file: MachineFile = toml::from_str(&fs::read_to_string(self.path().join(FILE)).ok()?).ok()?;
+        (file.cluster == cluster).then_some(file.name)
     }
 
     /// Opens the directory of a machine that has joined, and continues as its owner. Call this before any thread starts.

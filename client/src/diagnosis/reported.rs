@@ -116,6 +116,14 @@ fn words(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             "a recovery has lost the key with which the cluster signs, so nobody can join or renew".to_owned(),
             advise("give it a new one").run(ROTATE),
         ),
+        Reported::RevocationsAwaited(nodes) => (
+            format!("after the recovery, clients wait for the revocation lists of {}", storage_names(nodes)),
+            advise("start these nodes; if they are lost, name them with --without").run("certs admit"),
+        ),
+        Reported::KeysWaiting(keys) => (
+            format!("the cluster refuses {} that it has not known since its recovery", count(*keys, "key", "keys")),
+            advise("admit or revoke each").run("certs admit"),
+        ),
         Reported::KeysUnknown(nodes) => (
             format!(
                 "a recovery has lost the record of {}, whose certificates are no longer renewed",

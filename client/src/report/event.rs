@@ -66,6 +66,8 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::MembershipSet { .. }
         | Decision::GrantChanged { .. }
         | Decision::KeyRevoked { .. }
+        | Decision::KeyAdmitted { .. }
+        | Decision::RevocationListSkipped { .. }
         | Decision::Invited { .. }
         | Decision::InvitationRevoked { .. }
         | Decision::Joined { .. }
@@ -107,6 +109,10 @@ fn sentence(decision: &Decision) -> String {
         Decision::SettingsChanged { by, changes } => {
             let shown = |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
             format!("{by} has set {}", changes.iter().map(shown).collect::<Vec<_>>().join(" "))
+        }
+        Decision::KeyAdmitted { by, key, holder } => format!("{by} has admitted key {key} of {holder}"),
+        Decision::RevocationListSkipped { by, node } => {
+            format!("{by} has stopped waiting for the revocation list of {}", NodeName::storage(*node))
         }
         Decision::KeyRevoked { by, key } => format!("{by} has revoked key {key}"),
         Decision::RevocationsReturned { node, entries } => {

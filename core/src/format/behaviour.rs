@@ -16,6 +16,13 @@ pub enum Behaviour {
     FollowsKeepers,
     /// Top-level names that are removed are remembered. `apply` refuses a bucket with a reserved name, and a shared home.
     ReservedNames,
+    /// Each credential records its maker. Access keys end with their maker, and the keys of users with their host.
+    CredentialOrigins,
+    /// The cluster lists each key at its first use. After a recovery, clients wait for the revocation lists, and unknown keys for
+    /// an administrator.
+    KeyAdmission,
+    /// The revocation list also has access keys, withdrawn rights, and the lost keys of metadata nodes.
+    AllCredentialsRevoked,
 }
 
 impl Behaviour {
@@ -26,6 +33,9 @@ impl Behaviour {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesKeepers | Behaviour::FollowsKeepers => FormatLevel::SECOND,
             Behaviour::ReservedNames => FormatLevel::SECOND,
+            Behaviour::CredentialOrigins | Behaviour::KeyAdmission | Behaviour::AllCredentialsRevoked => {
+                FormatLevel::SECOND
+            }
         }
     }
 }

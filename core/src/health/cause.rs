@@ -53,6 +53,8 @@ impl Refusal {
             Refusal::RecoveryNeeded => Cluster(&[Kind::MetadataOutdated]),
             Refusal::OldHistory | Refusal::Outdated => Cluster(&[Kind::HistoryRefused]),
             Refusal::TooManyRevocations => Cluster(&[Kind::RevocationsFull]),
+            Refusal::RevocationsAwaited { .. } => Cluster(&[Kind::RevocationsAwaited]),
+            Refusal::KeyNotAdmitted { .. } => Cluster(&[Kind::KeysWaiting]),
             Refusal::TooManyLocks => Cluster(&[Kind::SessionsNearlyFull]),
             Refusal::QuotaExceeded(_) => Cluster(&[Kind::QuotasNearlyFull]),
             Refusal::LevelTooLow { .. } => Cluster(&[Kind::UpgradeNotFinalized]),
@@ -93,6 +95,8 @@ impl Refusal {
             | Refusal::DirectoryNotEmpty
             | Refusal::Revoked
             | Refusal::OwnAccess
+            | Refusal::OwnKeyOnHost
+            | Refusal::KeyRevoked { .. }
             | Refusal::UnknownNode
             | Refusal::NodeRemoved
             | Refusal::NodeNeeded { .. }

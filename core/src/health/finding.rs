@@ -8,7 +8,9 @@ use crate::quorum::WriteQuorum;
 use crate::settings::{ClusterSettings, write_quorum};
 use crate::time::WallTime;
 use crate::unit::ByteCount;
-use crate::wire::metadata::{ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, StorageLoad, UnhealthyNode};
+use crate::wire::metadata::{
+    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, StorageLoad, UnhealthyNode,
+};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -107,6 +109,15 @@ pub fn joining_problems(
         (!can_sign).then_some(Problem::IssuerLost),
     ];
     problems.into_iter().flatten().filter(|_| !issuers.is_empty()).collect()
+}
+
+/// Returns the problems of a cluster that keeps clients waiting after a recovery.
+pub fn admission_problems(waits: AdmissionWaits) -> Vec<Problem> {
+    let problems = [
+        naming(waits.lists.into_iter(), Problem::RevocationsAwaited),
+        counting(waits.keys.into(), Problem::KeysWaiting),
+    ];
+    problems.into_iter().flatten().collect()
 }
 
 /// Returns what weakens acknowledgements, which need `quorum` by default. `hosts` is the number of hosts of all storage nodes.

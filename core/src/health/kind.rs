@@ -27,6 +27,7 @@ problem_kinds! {
     Unreachable            "unreachable"               Unavailable Client;
     MetadataOutdated       "metadata_outdated"         Unavailable Leader;
     UploadsRefused         "uploads_refused"           Unavailable Leader;
+    RevocationsAwaited     "revocations_awaited"       Unavailable Leader;
     ChunksUnavailable      "chunks_unavailable"        DataAtRisk  Leader;
     ChunksWithLastCopy     "chunks_with_last_copy"     DataAtRisk  Leader;
     HistoryRefused         "history_refused"           DataAtRisk  Leader;
@@ -55,6 +56,7 @@ problem_kinds! {
     IssuerExposed          "issuer_exposed"            Degraded    Leader;
     IssuerLost             "issuer_lost"               Degraded    Leader;
     KeysUnknown            "keys_unknown"              Degraded    Leader;
+    KeysWaiting            "keys_waiting"              Degraded    Leader;
     RevocationsFull        "revocations_full"          Degraded    Leader;
     AccessSecretLost       "access_secret_lost"        Degraded    Leader;
     CopiesUnchecked        "copies_unchecked"          Unchecked   Leader;

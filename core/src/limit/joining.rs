@@ -8,6 +8,13 @@ pub const INVITATIONS_MAX: usize = 500;
 pub const INVITATION_VALIDITY_MAX_MS: u64 = 30 * DAY_MS;
 /// Maximum number of nodes that a host can ever have, with those that were removed.
 pub const HOST_NODES_MAX: usize = 1024;
+/// Maximum number of keys of users that the cluster records as made on one host.
+pub const HOST_USER_KEYS_MAX: usize = 1024;
+/// Maximum number of keys that are listed as waiting for admission. Further ones are refused without a record.
+pub const WAITING_KEYS_MAX: usize = 4096;
+/// Revoked access keys and withdrawn rights enter the revocation list only while it is shorter than this. Users can cause these
+/// entries, and must not leave an administrator without room.
+pub const USER_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 2;
 /// Maximum number of nodes that one request adds to a host, and of ports that one request probes.
 pub const JOINED_NODES_MAX: usize = 128;
 /// Maximum difference between the clocks of a joining machine and the leader, in milliseconds.

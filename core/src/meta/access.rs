@@ -11,6 +11,7 @@
 pub mod bucket;
 pub mod bucket_setting;
 pub mod change;
+pub mod credential;
 pub mod grant;
 mod keeper;
 pub mod key;
@@ -49,7 +50,7 @@ pub struct Access<'v> {
 pub(super) fn user_of(view: &dyn StateReader, caller: &Caller) -> Result<String, MetadataError> {
     match caller {
         Caller::Signed { signer: Signer::Anonymous, .. } => Ok(NOBODY.to_owned()),
-        Caller::Signed { signer: Signer::Key(id, salt), .. } => match access_key::find(view, id)?.info {
+        Caller::Signed { signer: Signer::Key(id, salt), .. } => match access_key::usable(view, id)?.info {
             info if info.salt == *salt => Ok(info.user),
             _ => Err(BucketRefusal::NoSuchAccessKey.into()),
         },

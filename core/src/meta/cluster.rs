@@ -1,6 +1,7 @@
 //! The cluster itself: its settings, storage nodes, history, events and executed requests.
 
 pub mod access_key;
+pub mod admission;
 pub mod allotment;
 pub mod event;
 pub mod history;
@@ -8,8 +9,10 @@ pub mod host;
 pub mod invitation;
 pub mod issuer;
 pub mod membership;
+pub mod origin;
 pub mod query;
 pub mod request;
+pub mod returned_lists;
 pub mod revocation;
 pub mod storage_nodes;
 pub mod upgrade;

@@ -8,6 +8,7 @@ mod consistency;
 mod copied_range;
 mod copies;
 mod cost;
+mod credential;
 mod decoding;
 mod directory;
 mod domains;

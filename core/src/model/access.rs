@@ -54,8 +54,8 @@ impl fmt::Display for Right {
 }
 
 /// A set of rights. Its text is a list such as `list,read`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rights(u8);
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rights(pub(crate) u8);
 
 impl Rights {
     /// The empty set.

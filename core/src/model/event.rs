@@ -338,6 +338,22 @@ pub enum Decision {
         /// Number of further keepers that were given up right after it.
         others: u64,
     },
+    /// An administrator made the cluster accept a key that it did not know.
+    KeyAdmitted {
+        /// The name of the administrator.
+        by: String,
+        /// The key.
+        key: KeyId,
+        /// What its certificate says.
+        holder: KeyHolder,
+    },
+    /// After a recovery, an administrator stopped waiting for the revocation list of a storage node.
+    RevocationListSkipped {
+        /// The name of the administrator.
+        by: String,
+        /// The storage node.
+        node: NodeId,
+    },
 }
 
 /// How a new process of a storage node relates to earlier ones.
@@ -395,7 +411,10 @@ impl Decision {
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {
-            Decision::Purged { .. } | Decision::KeeperGivenUp { .. } => FormatLevel::SECOND,
+            Decision::Purged { .. }
+            | Decision::KeeperGivenUp { .. }
+            | Decision::KeyAdmitted { .. }
+            | Decision::RevocationListSkipped { .. } => FormatLevel::SECOND,
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
             | Decision::MetadataNodeRemoved { .. }
@@ -451,6 +470,7 @@ impl Decision {
             | Decision::HealthChanged { node, .. }
             | Decision::ModeSet { node, .. }
             | Decision::RevocationsReturned { node, .. }
+            | Decision::RevocationListSkipped { node, .. }
             | Decision::DiskFailing { node, .. } => Some(*node),
             Decision::LeaderElected { .. }
             | Decision::MetadataNodeAdded { .. }
@@ -462,6 +482,7 @@ impl Decision {
             | Decision::Joined { .. }
             | Decision::HostRemoved { .. }
             | Decision::IssuerSet { .. }
+            | Decision::KeyAdmitted { .. }
             | Decision::KeyRevoked { .. }
             | Decision::RepairBegan { .. }
             | Decision::RepairStuck { .. }

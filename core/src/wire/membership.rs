@@ -167,6 +167,15 @@ pub struct FetchRevocations {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnRevocations(pub SignedRevocations);
 
+/// Says that a storage node has fetched the revocation list, and has returned the entries that it lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportRevocations {
+    /// The incarnation (number of the process start) of the node.
+    pub incarnation: Incarnation,
+    /// The number of entries that the node has on its disk, with signatures of keys that are not revoked.
+    pub saved: u64,
+}
+
 /// A page of the revocation list, signed by a metadata leader. So a stolen storage node cannot invent entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedRevocations {

@@ -7,6 +7,7 @@
 mod access;
 mod backup;
 mod cluster;
+mod credential;
 mod description;
 mod event;
 mod file;
@@ -26,6 +27,7 @@ mod usage;
 pub use access::*;
 pub use backup::*;
 pub use cluster::*;
+pub use credential::*;
 pub use description::*;
 pub use event::*;
 pub use file::*;
@@ -43,7 +45,7 @@ pub use upload::*;
 pub use usage::*;
 
 pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, SetClaim};
-pub use crate::model::{access::*, access_key::*, bucket::*, joining::*, keeper::*, object::*};
+pub use crate::model::{access::*, access_key::*, bucket::*, credential::*, joining::*, keeper::*, object::*};
 pub use crate::model::{attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
 pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*};
 

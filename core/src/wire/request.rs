@@ -143,6 +143,11 @@ crate::requests! {
         116 set_keeper_copies Once<SetKeeperCopies>  => Replication       [Client, Metadata] Manage;
         117 give_up         Once<GiveUp>             => KeeperFate        [Admin, Metadata]  Admin;
         118 serve_awaited   ServeAwaited             => ()                [Gateway]          Role;
+        119 list_credentials ListCredentials         => Vec<CredentialInfo> [Admin]          Admin;
+        120 show_admission  ShowAdmission            => AdmissionWaits    [Admin]            Admin;
+        121 admit_key       Once<AdmitKey>           => bool              [Admin]            Admin;
+        122 skip_revocation_lists SkipRevocationLists => ()               [Admin]            Admin;
+        123 set_key_host    SetKeyHost               => ()                [Client]           Role;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.
@@ -154,6 +159,7 @@ crate::requests! {
         5  fetch_revocations  FetchRevocations  => SignedRevocations [Storage] Role;
         6  return_revocations ReturnRevocations => ()                [Storage] Role;
         7  check_writes       CheckWrites       => CheckedWrites     [Storage] Role;
+        8  report_revocations ReportRevocations => ()                [Storage] Role;
     }
 
     /// Requests to read, write, list and check chunks. Storage nodes serve them.

@@ -22,4 +22,5 @@ calls! {
     ListMultiparts, ListParts, TakeSnapshot, Once<RaiseLevel>, Once<SetNote>,
     Invite, ListInvitations, RevokeInvitation, Join, ProbePorts, RenewCertificate, Once<SetIssuer>, ListIssuers,
     ListHolders, Once<RemoveHost>, RevokeIssuers,
+    ListCredentials, ShowAdmission, Once<AdmitKey>, SkipRevocationLists, SetKeyHost, ReportRevocations,
 }

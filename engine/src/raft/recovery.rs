@@ -15,10 +15,11 @@ use super::wire::Introduction;
 use super::{RaftOpenError, introductions, open_directory};
 use crate::disk::{Disk, DiskFile};
 use crate::key_value::KeyValueStores;
-use dfs_core::format::LevelRange;
+use dfs_core::format::{Behaviour, LevelRange};
 use dfs_core::id::{ClusterId, History, NodeId, NodeName, Role};
 use dfs_core::limit::RAFT_APPEND_BYTES_MAX;
 use dfs_core::meta::{self, NodeRecord};
+use dfs_core::model::RecoveryAdmin;
 use dfs_core::token::TokenSecret;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{DescribeNode, NodeMode};
@@ -69,6 +70,8 @@ pub struct RecoverRaft<'w> {
     pub lost: BTreeSet<NodeId>,
     /// The cluster that a backup must be of, if the machine knows its own.
     pub cluster: Option<ClusterId>,
+    /// The administrator that the recovered cluster serves at once.
+    pub admin: Option<RecoveryAdmin>,
     /// The format levels of this build.
     pub levels: LevelRange,
 }
@@ -100,6 +103,8 @@ pub struct RecoveredState {
     /// Number of storage nodes that did not report their history. They refuse the recovered metadata if they know a recovery
     /// on a machine whose clock was ahead.
     pub silent_storage: usize,
+    /// True if clients wait for the revocation lists of the storage nodes, and unknown keys for admission. That needs format level 2.
+    pub guards_keys: bool,
 }
 
 /// Why the metadata cannot be recovered.
@@ -206,6 +211,7 @@ impl RecoverRaft<'_> {
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage = meta::all_nodes(&view).map_err(io::Error::other)?;
+        let guards_keys = meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
         drop(view);
         if restores && self.cluster.is_some_and(|own| own != cluster.id) {
             drop(machine.close());
@@ -225,6 +231,7 @@ impl RecoverRaft<'_> {
             others: addresses.collect(),
             log_damaged,
             silent_storage: 0,
+            guards_keys,
         };
         if !matches!(source, RecoverySource::DryRun) {
             let storage: Vec<NodeRecord> = storage.into_iter().filter(|node| node.mode != NodeMode::Removed).collect();
@@ -345,7 +352,7 @@ impl RecoverRaft<'_> {
         let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
         let secret = TokenSecret(self.world.entropy.bytes());
-        machine.begin_history(history, secret, self.world.wall_clock.now(), entry, members).await?;
+        machine.begin_history(history, secret, self.world.wall_clock.now(), self.admin.clone(), entry, members).await?;
         let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), number, Some(entry)).await;
         log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, me)).await?;
         self.unmark().await

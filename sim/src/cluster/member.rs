@@ -6,6 +6,7 @@ use crate::verdict::AnyError;
 use crate::world::Machine;
 use dfs_core::build::Build;
 use dfs_core::id::{NodeId, NodeName};
+use dfs_core::model::RecoveryAdmin;
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{Environment, Node, RecoverySource};
 use dfs_transport::identity::Identity;
@@ -63,9 +64,14 @@ impl Member {
     }
 
     /// Recovers the metadata cluster on this node, which must not be running. `lost` are the nodes without their disks.
-    pub async fn recover_metadata(&mut self, source: RecoverySource, lost: BTreeSet<NodeId>) -> Result<(), AnyError> {
+    pub async fn recover_metadata(
+        &mut self,
+        source: RecoverySource,
+        lost: BTreeSet<NodeId>,
+        admin: Option<RecoveryAdmin>,
+    ) -> Result<(), AnyError> {
         let environment = self.boot();
-        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost, None).await;
+        let recovered = dfs_nodes::recover(&self.settings, environment, source, lost, None, admin).await;
         self.machine.crash(Crash::Process, || {});
         recovered??;
         Ok(())

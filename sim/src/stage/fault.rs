@@ -91,8 +91,9 @@ impl Stage<'_> {
 
     /// Makes a stopped metadata node the only member of a recovered metadata cluster.
     pub async fn recover_metadata(&self, node: Nodes) {
-        let recover =
-            async |cluster: &mut TestCluster, node: NodeName| cluster.recover_metadata(node, RecoverySource::Own).await;
+        let recover = async |cluster: &mut TestCluster, node: NodeName| {
+            cluster.recover_metadata(node, RecoverySource::Own, self.users[1].user).await
+        };
         self.change("recover the metadata on", node, recover).await;
     }
 

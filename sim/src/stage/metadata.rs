@@ -183,7 +183,9 @@ impl Stage<'_> {
             let leader = self.find(Nodes::Leader).await?[0];
             let entries = inspect::command_entries(&self.cluster().machine(leader)?.disk().durable(), 0)?;
             let mut requests = BTreeSet::new();
-            for entry in entries.iter().filter(|entry| !matches!(entry.command, Command::Tick(_))) {
+            // The leader writes these for itself, and may repeat them.
+            let is_own = |command: &Command| matches!(command, Command::Tick(_) | Command::RecordKeyUse(_));
+            for entry in entries.iter().filter(|entry| !is_own(&entry.command)) {
                 require(requests.insert(entry.request_digest()), || format!("the log has twice: {entry}"))?;
             }
             Ok(())

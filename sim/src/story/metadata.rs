@@ -125,8 +125,11 @@ async fn leader_unreachable(stage: &Stage<'_>) {
     stage.within(milliseconds(500)).upload("b", kib(100)).await;
     stage.upload("b", 1).refused("exists").await;
     stage.deliver_replies(leader).await;
-    stage.wait(seconds(2)).await;
-    stage.read("c").await;
+    // A request starts a connection in the background, unless an attempt from before has not ended yet.
+    for _ in 0..4 {
+        stage.wait(seconds(2)).await;
+        stage.read("c").await;
+    }
     stage.wait(seconds(1)).await;
     // Now the client can only work if it uses the leader directly.
     stage.lose_replies(AllMetadata).await;

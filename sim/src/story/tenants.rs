@@ -22,6 +22,9 @@ pub(super) fn all() -> Vec<Story> {
         story("rights-recovered", 1, 3, rights_recovered)
             .shows("Grants, quotas and sums are the same after a recovery from a backup (130, 140).")
             .with_tenants(),
+        story("removal-recovered", 1, 3, removal_recovered)
+            .shows("After a recovery, neither a user who was removed since the backup nor an unknown key is served (120, 167).")
+            .users_who_know(&[&[1], &[1]]),
     ]
 }
 
@@ -67,4 +70,9 @@ async fn rights_recovered(stage: &Stage<'_>) {
     stage.recover_backup(Metadata(1), &backup).await;
     stage.let_work(&tenants, seconds(1)).await;
     stage.check_tenants(tenants).await;
+}
+
+async fn removal_recovered(stage: &Stage<'_>) {
+    stage.until_whole().await;
+    stage.recover_past_a_removal(Metadata(1)).await;
 }

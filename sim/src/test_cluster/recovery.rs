@@ -1,18 +1,34 @@
 //! Recovers the metadata of a simulated cluster, which then forgets its latest changes.
 
 use super::TestCluster;
-use crate::cluster::{Member, NodeName};
+use crate::cluster::{Member, NodeName, User};
 use crate::inspect::{WholeRecords, whole_records};
 use crate::invariant::Invariants;
 use crate::verdict::{Failure, Verdict};
+use dfs_client::ClientError;
+use dfs_core::model::RecoveryAdmin;
+use dfs_core::refusal::Refusal;
 use dfs_nodes::RecoverySource;
 
 impl TestCluster {
-    /// Recovers the metadata on a node that is not running. All other metadata nodes count as lost.
-    pub async fn recover_metadata(&mut self, node: NodeName, source: RecoverySource) -> Verdict {
+    /// Recovers the metadata on a node that is not running. All other metadata nodes count as lost. `admin` is served at once.
+    pub async fn recover_metadata(&mut self, node: NodeName, source: RecoverySource, admin: &User) -> Verdict {
         self.trace.record("recovery", format_args!("{node}"));
         let others = self.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
-        self.cluster.member_mut(node)?.recover_metadata(source, others).await
+        let admin =
+            RecoveryAdmin { key: admin.client().key_id(), name: admin.client().identity().name.clone(), host: None };
+        self.cluster.member_mut(node)?.recover_metadata(source, others, Some(admin)).await
+    }
+
+    /// Admits the keys of all users and gateways that a recovery has lost.
+    pub async fn admit_clients(&self, admin: &User) -> Verdict {
+        for (key, holder) in self.cluster.client_keys.clone() {
+            match admin.client().admin().admit_key(key, Some(holder)).await {
+                Ok(_) | Err(ClientError::Refused(Refusal::KeyRevoked { .. })) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the intact chunks of each storage node.

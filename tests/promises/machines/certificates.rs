@@ -176,7 +176,9 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
     site.until_whole(1, 1);
     for (stem, identity) in lost {
         let new = describe(&fs::read_to_string(site.path(&format!("m1/{stem}.pem"))).unwrap()).unwrap().key;
-        wait_until("the cluster knows the new key", || site.admin("certs list").stdout.contains(&new.to_string()));
+        // The key is listed at its first use, and replaces the old one with its renewal.
+        let has_replaced = |line: &str| line.contains(&new.to_string()) && line.ends_with("recovery key");
+        wait_until("the cluster knows the new key", || site.admin("certs list").stdout.lines().any(has_replaced));
         let renewed = client(&site, &world, identity).joining().renew().await;
         assert!(renewed.as_ref().is_err_and(|error| error.to_string().contains("revoked")), "{stem}: {renewed:?}");
     }

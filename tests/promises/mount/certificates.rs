@@ -26,7 +26,9 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     let old = shown.lines().find_map(|line| line.strip_prefix("key")).unwrap().trim();
     cluster.run(&["certs", "renew", "--dir", directory]).succeeds();
     let listed = cluster.run(&["certs", "list", "--cluster", file]).succeeds().stdout;
-    assert!(listed.contains(old) && listed.matches("admin laptop").count() == 2, "{listed}");
+    let (of_authority, of_cluster) = listed.split_once("\n\n").unwrap();
+    assert!(of_authority.contains(old) && of_authority.matches("admin laptop").count() == 2, "{listed}");
+    assert!(of_cluster.contains(old), "{listed}");
     wait_until("the mount has reloaded", || mounted.log().contains("using the renewed certificate"));
     cluster.run(&["certs", "revoke", old]).succeeds();
     mounted.run("echo 2 >after; is 1 cat before");

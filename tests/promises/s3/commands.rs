@@ -150,6 +150,32 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, "s3 bucket remove first").fails(3, "no such bucket");
 }
 
+/// Tests promise 168 (`docs/PROMISES.md`).
+#[test]
+fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
+    let cluster = Cluster::with_gateways(1, 1, 1);
+    let scratch = cluster.scratch();
+    let file = scratch.path().join("alice.toml").display().to_string();
+    run(&cluster, &format!("users add alice --output {file}")).succeeds();
+    run(&cluster, "s3 bucket create payroll --owner alice").succeeds();
+    cluster.put("payroll/a", b"text");
+    let key: Value =
+        serde_json::from_str(&run(&cluster, &format!("s3 key create --json --cluster {file}")).succeeds().stdout)
+            .unwrap();
+    let [id, secret] = ["access_key_id", "secret_access_key"].map(|field| key[field].as_str().unwrap());
+    assert_eq!(status_with(&cluster, "payroll/a", id, secret), 200);
+    let owners = fields(&cluster, "certs list", "owner");
+    assert!(
+        ["admin local", "client alice", "gateway-1", "storage-1"].iter().all(|owner| owners.contains(&(*owner).into())),
+        "{owners:?}"
+    );
+    wait_until("the key of the metadata node is listed", || {
+        fields(&cluster, "certs list", "owner").contains(&"metadata-1".into())
+    });
+    assert!(run(&cluster, &format!("certs revoke {file}")).succeeds().stderr.contains(id));
+    assert_eq!(status_with(&cluster, "payroll/a", id, secret), 403);
+}
+
 /// Tests promise A155 (`docs/PROMISES.md`).
 #[test]
 fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
@@ -161,6 +187,8 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     run(&cluster, &format!("s3 secret export {secret}")).succeeds();
     run(&cluster, &format!("s3 secret export {secret}")).fails(4, "already exists");
     assert_eq!(std::fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
+    // From this request on, the cluster knows the key of the gateway.
+    assert_eq!(get(&cluster, "notes/a").0, 200);
     run(&cluster, &format!("meta backup {backup}")).succeeds();
 
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
@@ -171,7 +199,7 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     for node in ["metadata-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();
     }
-    assert_eq!(get(&cluster, "notes/a").0, 403);
+    wait_until("the gateway is served, and the key is refused", || get(&cluster, "notes/a").0 == 403);
     run_with_input(&cluster, "s3 secret import -", &"0".repeat(64)).fails(6, "not made with this secret");
     run(&cluster, &format!("s3 secret import {secret}")).succeeds();
     wait_until("the key works again", || get(&cluster, "notes/a") == (200, "text".to_owned()));

@@ -8,6 +8,7 @@ use dfs_core::build::Build;
 use dfs_core::id::{ClusterIdentity, Incarnation, KeyId};
 use dfs_core::model::Signer;
 use dfs_core::refusal::Refusal;
+use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::LeaderTime;
 use dfs_core::wire::{self, Request, Service};
 use std::net::SocketAddr;
@@ -28,6 +29,8 @@ pub struct InboundRequest {
     pub peer: PeerIdentity,
     /// The key in that certificate.
     pub key: KeyId,
+    /// See [`PeerCertificate::signed_after`](crate::identity::PeerCertificate::signed_after). Absent for a forwarded request.
+    pub signed_after: Option<WallTime>,
     /// For whom a gateway has sent the request. The [`Dispatch`] sets it when it unwraps the request.
     pub signer: Option<Signer>,
     /// When the gateway last saw the client of a change. The [`Dispatch`] sets it in the same way.

@@ -20,6 +20,7 @@ use crate::validator::Direction;
 use dfs_core::id::{KeyId, Role};
 use dfs_core::limit::MESSAGE_BYTES_MAX;
 use dfs_core::refusal::Refusal;
+use dfs_core::time::WallTime;
 use dfs_core::wire::Service;
 use quinn::{ConnectionError, Incoming};
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ struct Session {
     dispatch: Arc<dyn Dispatch>,
     peer: PeerIdentity,
     key: KeyId,
+    signed_after: Option<WallTime>,
     address: SocketAddr,
     hello: Hello,
 }
@@ -117,7 +119,7 @@ async fn serve_connection(
     let opened = PeerConnection::new(connection.clone(), scope.clone());
     let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &opened)).await;
     drop(stopwatch);
-    let (PeerCertificate { peer, key, .. }, hello) =
+    let (PeerCertificate { peer, key, signed_after, .. }, hello) =
         match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
             Ok(greeted) => greeted,
             Err(reason) => {
@@ -139,7 +141,7 @@ async fn serve_connection(
     connection.set_max_concurrent_bi_streams(streams_max(hello.class));
     tracing::debug!(%peer, %address, build = %hello.build, "accepted a connection");
     let _counted = shared.connections[peer.role as usize].enter();
-    let session = Arc::new(Session { shared, limits, dispatch, peer, key, address, hello });
+    let session = Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
     let end = loop {
         match connection.accept_bi().await {
             Ok(streams) => {
@@ -208,6 +210,7 @@ async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
             return session.dispatch.dispatch(InboundRequest {
                 peer: session.peer.clone(),
                 key: session.key,
+                signed_after: session.signed_after,
                 signer: None,
                 seen: None,
                 key_user: None,

@@ -1,9 +1,12 @@
 //! Serves the requests with which machines and users join, renew their certificates and leave. See ADR 0048.
 
-use super::{NamespaceArguments, refuse, respond};
+use super::{NamespaceArguments, respond};
+use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
-use dfs_core::limit::{INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX};
-use dfs_core::meta::{self, AddInvitation, Caller, Enrol, MetadataError, RecordHolder};
+use dfs_core::limit::{
+    CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX,
+};
+use dfs_core::meta::{self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordHolder, RecordRootKey};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::Request;
@@ -33,7 +36,7 @@ struct Sender {
 }
 
 impl NamespaceArguments {
-    /// Serves a request about machines and their certificates. Refuses others as unknown.
+    /// Serves a request about machines and their certificates. Passes others on.
     pub(super) async fn serve_machines(&self, inbound: InboundRequest, client: &Caller) {
         let (raft, sender) = (&self.raft, Sender { role: inbound.peer.role, key: inbound.key });
         match inbound.method {
@@ -46,7 +49,7 @@ impl NamespaceArguments {
             ProbePorts::METHOD => respond(inbound, |request, _| self.probe(request, sender)).await,
             RenewCertificate::METHOD => respond(inbound, |request, _| self.renew_certificate(request, sender)).await,
             Once::<SetIssuer>::METHOD => respond(inbound, |request, _| self.set_issuer(request, client)).await,
-            RevokeIssuers::METHOD => respond(inbound, |request: RevokeIssuers, _| self.record(client, request)).await,
+            RevokeIssuers::METHOD => respond(inbound, |request, _| self.revoke_issuers(request, client)).await,
             ListIssuers::METHOD => respond(inbound, |ListIssuers {}, _| raft.read(|view| meta::issuers(view))).await,
             ListHolders::METHOD => {
                 respond(inbound, |ListHolders { after }, _| raft.read(move |view| meta::holders(view, after))).await;
@@ -79,7 +82,7 @@ impl NamespaceArguments {
                 })
                 .await;
             }
-            _ => refuse(inbound, Refusal::UnknownMethod).await,
+            _ => self.serve_credentials(inbound, client).await,
         }
     }
 
@@ -188,9 +191,10 @@ impl NamespaceArguments {
             _ => match self.raft.read(find).await {
                 Err(Refusal::Join(JoinRefusal::UnknownKey)) if shown.issuers.is_empty() => {
                     let PeerIdentity { role, name, .. } = shown.peer.clone();
-                    // The root key has certified it.
                     let holder = KeyHolder { role, name, host: certified_host(&chain[0]) };
-                    self.record(&Caller::Cluster, RecordHolder { key: sender.key, holder }).await?;
+                    // A certificate of the root is valid for a fixed time, and its end is rounded down to a second.
+                    let signed_after = Some(WallTime((shown.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS)));
+                    self.record_root_key(PresentedKey { key: sender.key, holder, signed_after }).await?;
                     self.raft.read(find).await?
                 }
                 found => found?,
@@ -201,6 +205,21 @@ impl NamespaceArguments {
         self.revocations.check(&peer, sender.key).await?;
         let chain = Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
         chain.map_err(|_| Refusal::Internal)
+    }
+
+    /// Records a key that the root key has certified.
+    async fn record_root_key(&self, presented: PresentedKey) -> Result<(), Refusal> {
+        let key = presented.key;
+        if !self.raft.state().level.has(Behaviour::KeyAdmission) {
+            return self.record(&Caller::Cluster, RecordHolder { key, holder: presented.holder }).await;
+        }
+        if self.raft.write(RecordRootKey { presented }).await? { Ok(()) } else { Err(Refusal::KeyNotAdmitted { key }) }
+    }
+
+    async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
+        // The pages that storage nodes return after a recovery have signatures with certificates of the earlier issuers.
+        self.raft.read(|view| meta::check_lists_returned(view, None)).await?;
+        self.record(client, request).await
     }
 
     async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {

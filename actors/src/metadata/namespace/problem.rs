@@ -106,6 +106,8 @@ impl NamespaceArguments {
         if is_recovered {
             let lost = self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
             problems.extend((!lost.is_empty()).then_some(Problem::KeysUnknown(lost)));
+            problems
+                .extend(health::admission_problems(self.raft.read_local(|view| meta::admission_waits(view)).await?));
             let lacks_secret = self.raft.read_local(|view| meta::lacks_key_secret(view)).await?;
             problems.extend(lacks_secret.then_some(Problem::AccessSecretLost));
         }

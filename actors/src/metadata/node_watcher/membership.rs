@@ -2,6 +2,7 @@
 //! Raft log do not delay the `NodeWatcher`.
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
+use crate::metadata::key_gate::Sender;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX};
@@ -13,7 +14,7 @@ use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
     CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies, FetchRevocations,
     FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt, Register, Registered, Report,
-    ReturnRevocations,
+    ReportRevocations, ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
@@ -37,6 +38,10 @@ impl WatcherArguments {
             return drop(inbound.exchange.refuse(Refusal::NotPermitted).await);
         };
         if let Err(refusal) = self.check_not_removed(node).await {
+            return drop(inbound.exchange.refuse(refusal).await);
+        }
+        // The request itself finds out whether this node leads, and whether its metadata is an old copy.
+        if let Err(refusal) = self.keys.check(&Sender::of(&inbound), true).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
         match inbound.method {
@@ -65,6 +70,10 @@ impl WatcherArguments {
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },
             ReturnRevocations::METHOD => match self.take_revocations(node, &inbound).await {
+                Ok(()) => drop(inbound.exchange.reply(&()).await),
+                Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
+            },
+            ReportRevocations::METHOD => match self.take_report(node, &inbound).await {
                 Ok(()) => drop(inbound.exchange.reply(&()).await),
                 Err(refusal) => drop(inbound.exchange.refuse(refusal).await),
             },

@@ -3,9 +3,11 @@
 use super::WatcherArguments;
 use dfs_core::id::{ClusterId, NodeId, Role};
 use dfs_core::limit::REVOCATIONS_PAGE_MAX;
-use dfs_core::meta::{self, NodeRecord, RecordRevocations, StateError};
+use dfs_core::meta::{self, NodeRecord, RecordListReport, RecordRevocations, StateError};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::membership::{FetchRevocations, ReturnRevocations, SignedRevocations};
+use dfs_core::wire::membership::{
+    CertifiedSignature, FetchRevocations, ReportRevocations, ReturnRevocations, SignedRevocations,
+};
 use dfs_core::wire::metadata::{Decision, NodeMode};
 use dfs_transport::endpoint::InboundRequest;
 
@@ -29,21 +31,19 @@ impl WatcherArguments {
         Ok(SignedRevocations { entries, signature: signature.ok_or(Refusal::Internal)? })
     }
 
-    /// Adds the entries of a page that the list lacks, if a metadata node has signed it whose certificate is still valid.
+    /// Adds the entries of a page that the list lacks, if a metadata node has signed it.
     pub(super) async fn take_revocations(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
         let ReturnRevocations(SignedRevocations { entries, signature }) = inbound.decode()?;
         if entries.len() > REVOCATIONS_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
         self.raft.check_leadership()?;
-        let signer = self.endpoint.signer(&SignedRevocations::message(self.cluster()?, &entries), &signature);
-        if signer.is_none_or(|signer| signer.role != Role::Metadata) {
-            return Err(Refusal::NotPermitted);
-        }
+        self.check_signature(&SignedRevocations::message(self.cluster()?, &entries), &signature).await?;
         let lacking = self.raft.read(move |view| {
-            let mut lacking = Vec::new();
+            // The restored state may be from before an upgrade. The node returns the other entries until that is finalized again.
+            let (mut lacking, level) = (Vec::new(), meta::format_level(view)?);
             for entry in entries {
-                if !meta::is_revoked(view, &entry)? {
+                if entry.level() <= level && !meta::is_revoked(view, &entry)? {
                     lacking.push(entry);
                 }
             }
@@ -54,6 +54,31 @@ impl WatcherArguments {
             && let entries @ 1.. = self.raft.write(RecordRevocations { entries }).await?
         {
             self.events.add(Decision::RevocationsReturned { node, entries });
+        }
+        Ok(())
+    }
+
+    /// Checks that a metadata node has signed a page. Its certificate must still be valid, except that its key may be lost and replaced.
+    async fn check_signature(&self, message: &[u8], signature: &CertifiedSignature) -> Result<(), Refusal> {
+        let signer = self.endpoint.credentials().signer(message, signature, self.endpoint.world().wall_clock.now());
+        let mut signer = signer.filter(|signer| signer.peer.role == Role::Metadata).ok_or(Refusal::NotPermitted)?;
+        // The endpoint learns of a revocation after the state, so it is asked first.
+        let (key, validator) = (signer.key, self.endpoint.validator());
+        let mut checked = validator.check_certificate(&signer);
+        if checked.is_err() && self.raft.read(move |view| meta::is_replaced_signer(view, key)).await? {
+            // All else is checked as before, with a key that is not revoked.
+            signer.key = self.endpoint.key_id();
+            checked = validator.check_certificate(&signer);
+        }
+        checked.map_err(|_| Refusal::NotPermitted)
+    }
+
+    /// Records that a storage node has returned its list, if the cluster waits for that.
+    pub(super) async fn take_report(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
+        let ReportRevocations { incarnation, saved } = inbound.decode()?;
+        let report = RecordListReport { node, incarnation, saved };
+        if self.raft.look_up(move |view| report.is_awaited(view)).await? {
+            self.raft.write(report).await?;
         }
         Ok(())
     }

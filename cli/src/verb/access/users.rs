@@ -3,6 +3,7 @@
 use super::{bucket_limit, grant_table, names, principal_name};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
+use crate::command::descent::{self, DescentArgs};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
@@ -15,6 +16,7 @@ use crate::view::table::{Table, count, labelled};
 use clap::{Args, Subcommand};
 use dfs_client::report::{UserReport, UserRightsReport};
 use dfs_client::{Client, ClientError, FileName, World};
+use dfs_core::descent::Ancestor;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
@@ -63,7 +65,7 @@ const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users remove alice
 
-All certificates with this name stop working at once, and the name cannot be used again. The files of the user stay.";
+All certificates with this name stop working at once, and the name cannot be used again. The invitations and access keys that they have made end too; all else that descends from them is listed, and ends only with --made-since. The files of the user stay.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -126,6 +128,8 @@ enum UsersVerb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
+        descent: DescentArgs,
+        #[command(flatten)]
         cluster: ClusterArgs,
     },
 }
@@ -184,7 +188,9 @@ impl UsersArgs {
                 UsersVerb::Set { name, buckets, .. } => allow_buckets(client, name, *buckets).await,
                 UsersVerb::List { json, .. } => list(client, *json).await,
                 UsersVerb::Show { name, json, .. } => describe(client, name, *json).await,
-                UsersVerb::Remove { name, yes, force, .. } => remove(world, client, name, *yes, *force).await,
+                UsersVerb::Remove { name, yes, force, descent, .. } => {
+                    remove(world, client, name, *yes, *force, *descent).await
+                }
             },
         )
     }
@@ -235,7 +241,7 @@ impl AddArgs {
         if let Some(prepared) = prepared {
             let advise =
                 |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
-            self.issue.report(&prepared.write().map_err(advise)?)?;
+            self.issue.report(&prepared.issue(client).await.map_err(advise)?)?;
         }
         if invites {
             self.issue.invite(client).await?;
@@ -255,7 +261,8 @@ impl IssueArgs {
             self.check_invitation()?;
             return self.invite(client).await;
         }
-        self.report(&self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?.write()?)
+        let prepared = self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?;
+        self.report(&prepared.issue(client).await?)
     }
 
     /// Fails if an option asks for a client file. In a cluster that signs certificates, users make their own keys.
@@ -312,7 +319,14 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
     show(as_json, || &report, text)
 }
 
-async fn remove(world: &World, client: &Client, name: &str, is_confirmed: bool, force: bool) -> Result<(), Failure> {
+async fn remove(
+    world: &World,
+    client: &Client,
+    name: &str,
+    is_confirmed: bool,
+    force: bool,
+    descent: DescentArgs,
+) -> Result<(), Failure> {
     check_can_confirm(is_confirmed)?;
     match client.users().show(name).await {
         // A typing error would bar a name for good, and leave the real user in.
@@ -323,11 +337,15 @@ async fn remove(world: &World, client: &Client, name: &str, is_confirmed: bool, 
         Ok(_) | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
         Err(error) => return Err(error.into()),
     }
+    let prepared = descent.prepare(client, Ancestor::User(name.to_owned())).await?;
+    if !is_confirmed {
+        descent::report(&prepared.plan(), "would end");
+    }
     let question = format!("remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] ");
     if !is_confirmed && !confirmed(world, question).await? {
         return Err(Failure::new(Exit::Failure, "the user was not removed"));
     }
     client.users().remove(name).await?;
     note(format_args!("removed {name}; its files stay"));
-    Ok(())
+    descent::finish(client, prepared).await
 }

@@ -170,6 +170,7 @@ impl InitArgs {
             let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
             let joiner = invitation.client(world, ClientSettings::default())?;
             let file = enrolment.complete(world, &joiner).await?;
+            admin.admin().set_key_host(&file.name).await?;
             tokio::join!(joiner.close(), admin.close());
             Ok((file, admin.joining().credentials().clone()))
         })

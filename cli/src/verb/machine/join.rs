@@ -227,6 +227,11 @@ impl JoinArgs {
         let names = invitation.addresses.iter().filter(|address| matches!(address, HostAddress::Name { .. })).cloned();
         let addresses = names.chain(joined.members.iter().map(|member| member.address.into())).collect();
         own_client_file::write(&path, joined.cluster, addresses, &identity, key)?;
+        if self.machine.host_in(joined.cluster).is_some() {
+            let own = Client::from_file(world, &path, ClientSettings::default())?;
+            own_client_file::record_host(&own, &self.machine, joined.cluster).await;
+            own.close().await;
+        }
         drop(std::fs::remove_file(&pending));
         note(format_args!("joined the cluster {} as {}", joined.cluster, invitation.role));
         own_client_file::report(&path, &identity);

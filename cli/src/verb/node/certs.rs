@@ -1,9 +1,11 @@
-//! `certs`: creates, shows, renews and revokes certificates.
+//! `certs`: creates, shows, renews, admits and revokes certificates.
 
+mod admit;
+mod list;
 mod recovery;
 mod revoke;
 
-use crate::command::connect::{ClusterArgs, ClusterChoice};
+use crate::command::connect::ClusterChoice;
 use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::lab::launcher::Shape;
@@ -11,13 +13,11 @@ use crate::local::certificate::{self, CertificateDirectory};
 use crate::local::client_file::authority_directory;
 use crate::view::moment::{span, utc};
 use crate::view::output::print;
-use crate::view::table::{Table, labelled};
+use crate::view::table::labelled;
 use clap::{Args, Subcommand};
-use dfs_client::Client;
 use dfs_client::cluster::ClusterFile;
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
-use dfs_core::wire::metadata::Revoked;
 use dfs_transport::authority::CertificateSummary;
 use std::path::{Path, PathBuf};
 
@@ -92,18 +92,13 @@ enum CertsVerb {
         /// Certificate file (PEM), or client file
         file: PathBuf,
     },
-    /// List the keys that the cluster or an authority has certified
-    #[command(after_help = "Example:\n  dfs-cli certs list --dir /etc/dfs")]
-    List {
-        /// Directory of the authority [default: that of `ca` in the cluster file, or certs]
-        #[arg(long, value_name = "DIR")]
-        dir: Option<PathBuf>,
-        #[command(flatten)]
-        cluster: ClusterChoice,
-    },
+    /// List all that lets somebody in: keys, invitations, access keys and grants
+    List(list::ListArgs),
+    /// After a recovery, list and admit the keys that the cluster does not know
+    Admit(admit::AdmitArgs),
     /// Revoke one key for good, such as that of a stolen laptop
     Revoke(revoke::RevokeArgs),
-    /// List the keys, users and metadata nodes that the cluster refuses
+    /// List the keys, access keys, users and metadata nodes that the cluster refuses
     Revoked(revoke::RevokedArgs),
 }
 
@@ -141,16 +136,8 @@ impl CertsVerb {
             CertsVerb::Rotate(arguments) => arguments.run(&world).await,
             CertsVerb::Admin(arguments) => arguments.run(&world).await,
             CertsVerb::Show { file } => show(&file, world.wall_clock.now()),
-            CertsVerb::List { dir, cluster } => {
-                let client = ClusterArgs { choice: cluster.clone(), timeout: None }.client(&world).ok();
-                if let Some(client) =
-                    client.filter(|client| dir.is_none() && client.joining().credentials().is_renewable())
-                {
-                    return list_holders(&client).await;
-                }
-                let dir = dir.or_else(|| own_authority(&cluster)).unwrap_or_else(|| "certs".into());
-                list(&CertificateDirectory::new(&dir).list()?, world.wall_clock.now())
-            }
+            CertsVerb::List(arguments) => arguments.run(&world).await,
+            CertsVerb::Admit(arguments) => arguments.run(&world).await,
             CertsVerb::Revoke(arguments) => arguments.run(&world).await,
             CertsVerb::Revoked(arguments) => arguments.run(&world).await,
         })
@@ -175,30 +162,6 @@ fn state(certificate: &CertificateSummary, now: WallTime) -> String {
         left if left.is_zero() => "expired".to_owned(),
         left => format!("{} left", span(left)),
     }
-}
-
-fn list(certificates: &[CertificateSummary], now: WallTime) -> Result<(), Failure> {
-    let mut table = Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]);
-    for certificate in certificates {
-        table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
-    }
-    print(table)
-}
-
-/// Lists the keys that a cluster has certified.
-async fn list_holders(client: &Client) -> Result<(), Failure> {
-    let joining = client.joining();
-    let replies = tokio::try_join!(joining.holders(), client.admin().revocations());
-    client.close().await;
-    let (mut holders, revoked) = replies?;
-    holders.sort_by_key(|(key, holder)| (holder.host.clone(), holder.node(), holder.name.clone(), *key));
-    let mut table = Table::new(["OWNER", "HOST", "KEY", "STATE"]);
-    for (key, holder) in &holders {
-        let is_revoked = revoked.contains(&Revoked::Key(*key))
-            || holder.host.is_none() && revoked.contains(&Revoked::User(holder.name.clone()));
-        table.row([holder, &holder.host.as_deref().unwrap_or("-"), key, &if is_revoked { "revoked" } else { "valid" }]);
-    }
-    print(table)
 }
 
 fn show(file: &Path, now: WallTime) -> Result<(), Failure> {

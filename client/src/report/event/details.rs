@@ -87,6 +87,20 @@ pub enum EventDetails {
         /// The id of the key, as in `certs show`.
         key: String,
     },
+    /// An administrator made the cluster accept a key that it did not know. The kind is `access`.
+    KeyAdmitted {
+        /// The name of the administrator.
+        by: String,
+        /// The id of the key.
+        key: String,
+        /// Whose key it is, such as `client alice`.
+        holder: String,
+    },
+    /// After a recovery, an administrator stopped waiting for the revocation list of a storage node. The kind is `access`.
+    RevocationListSkipped {
+        /// The name of the administrator.
+        by: String,
+    },
     /// A storage node returned revocations that a recovery had lost. The kind is `access`.
     RevocationsReturned {
         /// Number of revoked users, keys and nodes that the metadata lacked.
@@ -387,6 +401,10 @@ impl From<&Decision> for EventDetails {
                 EventDetails::SettingsChanged { by, settings: changes.into_iter().map(setting).collect() }
             }
             Decision::KeyRevoked { by, key } => EventDetails::KeyRevoked { by, key: key.to_string() },
+            Decision::KeyAdmitted { by, key, holder } => {
+                EventDetails::KeyAdmitted { by, key: key.to_string(), holder: holder.to_string() }
+            }
+            Decision::RevocationListSkipped { by, .. } => EventDetails::RevocationListSkipped { by },
             Decision::RevocationsReturned { entries, .. } => EventDetails::RevocationsReturned { revocations: entries },
             Decision::RepairBegan { replicas, bytes } => {
                 EventDetails::RepairBegan { missing_copies: replicas, missing_bytes: bytes }

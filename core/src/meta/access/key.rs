@@ -3,9 +3,10 @@
 use super::{Access, Permit, user};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::access_key::{self, AddAccessKey};
+use crate::meta::cluster::revocation;
 use crate::meta::state::{ACCESS_KEYS, Transaction, USER_KEYS};
 use crate::meta::table::MetadataError;
-use crate::model::{ANONYMOUS, AccessKeyInfo, BucketRefusal, KeySecret, RevokeAccessKey};
+use crate::model::{ANONYMOUS, AccessKeyInfo, BucketRefusal, KeySecret, RevokeAccessKey, Revoked};
 use crate::refusal::Refusal;
 use crate::time::FileTime;
 use crate::wire::metadata::{CreateAccessKey, ListAccessKeys};
@@ -23,6 +24,7 @@ pub fn revoke(
 ) -> Result<AccessKeyInfo, MetadataError> {
     let info = access_key::find(&tx.state, id)?.info;
     access_key::remove(tx, (info.user.clone(), id.as_str().to_owned()));
+    revocation::remember_deleted(tx, &Revoked::AccessKey(id.clone(), info.salt))?;
     Ok(info)
 }
 
@@ -69,15 +71,25 @@ impl Access<'_> {
     /// The caller asks for those of another user, and is no administrator.
     pub fn list_access_keys(&self, request: &ListAccessKeys) -> Result<Vec<AccessKeyInfo>, MetadataError> {
         let after = request.after.as_ref().map(|(user, id)| (user.clone(), id.as_str().to_owned()));
-        let keys = match request.user.as_deref().or((!self.requester.is_privileged).then_some(self.user())) {
-            None => USER_KEYS.range(..).after_key(after).keys(self.view, LIST_PAGE_MAX)?,
+        let rows = match request.user.as_deref().or((!self.requester.is_privileged).then_some(self.user())) {
+            None => USER_KEYS.range(..).after_key(after),
             Some(user) => {
                 self.require_owner(user)?;
-                let keys = access_key::of_user(self.view, user)?.into_iter();
-                keys.filter(|key| Some(key) > after.as_ref()).collect()
+                let row = |id: &str| (user.to_owned(), id.to_owned());
+                if after >= Some(row("~")) {
+                    return Ok(Vec::new());
+                }
+                USER_KEYS.range(row("")..row("~")).after_key(after.filter(|(last, _)| last == user))
             }
         };
-        keys.into_iter().map(|(_, id)| Ok(ACCESS_KEYS.referred(self.view, id)?.info)).collect()
+        let (mut rows, mut page) = (rows.scan(), Vec::new());
+        while page.len() < LIST_PAGE_MAX
+            && let Some(((_, id), ())) = rows.next(self.view)?
+        {
+            let info = ACCESS_KEYS.referred(self.view, id)?.info;
+            page.extend((!access_key::has_ended(self.view, &info.id)?).then_some(info));
+        }
+        Ok(page)
     }
 
     /// Returns the secret from which those of all access keys are derived.

@@ -41,7 +41,12 @@ pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPl
 pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Result<(), MetadataError> {
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
-    tx.delete(USERS, name.clone());
+    delete(tx, name)
+}
+
+/// Deletes the record and the access keys of a user whose name is revoked.
+pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), MetadataError> {
+    tx.delete(USERS, name.to_owned());
     access_key::of_user(&tx.state, name)?.into_iter().for_each(|key| access_key::remove(tx, key));
     Ok(())
 }

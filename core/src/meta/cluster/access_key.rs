@@ -3,11 +3,12 @@
 //! Each secret is an HMAC-SHA-256 (RFC 2104) of the key's id, user and salt. An imported one is encrypted with such values as its
 //! key stream, as in counter mode. So neither the log nor a backup shows any.
 
+use super::origin;
 use crate::limit::{ACCESS_KEYS_PER_USER_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{AccessKeyRecord, SecretRecord};
 use crate::meta::state::{ACCESS_KEYS, SECRETS, Transaction, USER_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, ImportKeySecret, KeySecret};
+use crate::model::{AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, CredentialId, ImportKeySecret, KeySecret};
 use crate::refusal::Refusal;
 use crate::token::{self, TokenSecret};
 use crate::wire::metadata::AccessKey;
@@ -89,12 +90,24 @@ pub fn find(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord,
     Ok(ACCESS_KEYS.get(view, id.as_str().to_owned())?.ok_or(BucketRefusal::NoSuchAccessKey)?)
 }
 
+/// Returns true if an access key has ended with its maker. Its rows stay until it is revoked, or another key needs its place.
+///
+/// So one entry ends any number of access keys, also if a storage node returns that entry after a recovery.
+pub fn has_ended(view: &dyn StateReader, id: &AccessKeyId) -> Result<bool, StateError> {
+    origin::is_maker_revoked(view, CredentialId::AccessKey(id.clone()))
+}
+
+/// Like [`find`], unless the key has ended.
+pub fn usable(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord, MetadataError> {
+    if has_ended(view, id)? { Err(BucketRefusal::NoSuchAccessKey.into()) } else { find(view, id) }
+}
+
 /// Returns an access key with its secret. The caller must be a gateway, or have created this key.
 ///
 /// # Errors
 /// [`BucketRefusal::NoSuchAccessKey`], [`BucketRefusal::SecretLost`].
 pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey, MetadataError> {
-    let (AccessKeyRecord { info, fingerprint, encrypted }, secret) = (find(view, id)?, cluster_secret(view)?);
+    let (AccessKeyRecord { info, fingerprint, encrypted }, secret) = (usable(view, id)?, cluster_secret(view)?);
     if fingerprint != secret.fingerprint() {
         return Err(BucketRefusal::SecretLost.into());
     }
@@ -120,6 +133,13 @@ pub fn lacks_key_secret(view: &dyn StateReader) -> Result<bool, StateError> {
 pub fn add(tx: &mut Transaction<'_>, record: &AccessKeyRecord) -> Result<AccessKeyInfo, MetadataError> {
     let (id, info) =
         (record.info.id.as_str().to_owned(), AccessKeyInfo { created: tx.request.time, ..record.info.clone() });
+    for (_, other) in of_user(&tx.state, &info.user)?.into_iter().chain([(String::new(), id.clone())]) {
+        if let Some(AccessKeyRecord { info, .. }) = tx.get(ACCESS_KEYS, other.clone())?
+            && has_ended(&tx.state, &info.id)?
+        {
+            remove(tx, (info.user, other));
+        }
+    }
     if ACCESS_KEYS.contains(&tx.state, id.clone())? {
         return Err(BucketRefusal::AccessKeyExists.into());
     } else if of_user(&tx.state, &info.user)?.len() >= ACCESS_KEYS_PER_USER_MAX {
@@ -127,11 +147,15 @@ pub fn add(tx: &mut Transaction<'_>, record: &AccessKeyRecord) -> Result<AccessK
     }
     tx.put(USER_KEYS, (info.user.clone(), id.clone()), &());
     tx.put(ACCESS_KEYS, id, &AccessKeyRecord { info: info.clone(), ..record.clone() });
+    origin::set_to_caller(tx, CredentialId::AccessKey(info.id.clone()))?;
     Ok(info)
 }
 
 /// Removes a key of a user.
 pub fn remove(tx: &mut Transaction<'_>, (user, id): (String, String)) {
+    if let Ok(id) = id.parse() {
+        origin::delete(tx, CredentialId::AccessKey(id));
+    }
     tx.delete(ACCESS_KEYS, id.clone());
     tx.delete(USER_KEYS, (user, id));
 }

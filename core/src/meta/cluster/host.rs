@@ -3,14 +3,17 @@
 //! A key that is known keeps its name, and a request without a new key uses up nothing. So an interrupted `join` can be repeated.
 
 use super::storage_nodes::StorageNodes;
-use super::{invitation, issuer, revocation};
+use super::{event, invitation, issuer, origin, returned_lists, revocation};
+use crate::format::Behaviour;
 use crate::id::{KeyId, NodeId, NodeName, Role};
 use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
 use crate::meta::record::HostRecord;
-use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction};
+use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, RemoveHost, Revoked};
+use crate::model::{
+    CredentialId, Decision, InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked,
+};
 use crate::quorum::Topology;
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -68,9 +71,16 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
         None => return Err(JoinRefusal::OtherRole.into()),
     };
     check_roles(&role, nodes)?;
+    let maker = match &invitation {
+        Some(invitation) => invitation::maker_of(invitation),
+        None => Maker::Key { key: *sender, name: format!("{}/{}", Role::Host, host_of(&tx.state, *sender)?.0) },
+    };
     let mut is_new = false;
     for key in nodes.iter().map(|(_, key)| key).chain([holder]) {
-        is_new |= !HOLDERS.contains(&tx.state, *key)?;
+        if !HOLDERS.contains(&tx.state, *key)? {
+            is_new = true;
+            origin::set(tx, CredentialId::Key(*key), maker.clone(), *now)?;
+        }
     }
     if let Some(invitation) = invitation.filter(|_| is_new) {
         if invitation.used >= invitation.uses {
@@ -115,7 +125,7 @@ fn known(
 
 fn add_user_key(tx: &mut Transaction<'_>, key: KeyId, user: KeyHolder) -> Result<KeyHolder, MetadataError> {
     known(tx, key, |holder| *holder == user)?;
-    tx.put(HOLDERS, key, &user);
+    put_holder(tx, key, &user);
     Ok(user)
 }
 
@@ -134,7 +144,7 @@ fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>
             None => draw_number(tx, role)?,
         };
         let holder = KeyHolder { role, name: id.to_string(), host: own.host.clone() };
-        tx.put(HOLDERS, key, &holder);
+        put_holder(tx, key, &holder);
         host.nodes.insert(NodeName { role, id }, key);
         holders.push(holder);
     }
@@ -164,7 +174,7 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
     }
     tx.put(HOSTS, name.clone(), &HostRecord { key: Some(command.holder), nodes: Default::default() });
     let holder = KeyHolder { role: Role::Host, name: id.to_string(), host: Some(name) };
-    tx.put(HOLDERS, command.holder, &holder);
+    put_holder(tx, command.holder, &holder);
     Ok(holder)
 }
 
@@ -189,10 +199,12 @@ pub fn record_holder(
             if HOLDERS.referred(&tx.state, replaced)? != *holder {
                 return Err(JoinRefusal::NameInUse.into());
             }
-            // The key of a metadata node has signed the revocations that storage nodes return after a recovery. So it stays valid
-            // until an operator revokes it, and keeps its record, so that it is listed and not recorded again.
+            // The key of a metadata node has signed the revocations that storage nodes return after a recovery. At level 1 it
+            // therefore stays valid until an operator revokes it. It keeps its record, so that it is listed and not recorded again.
             if holder.role != Role::Metadata {
                 retire_key(tx, replaced)?;
+            } else if tx.has(Behaviour::AllCredentialsRevoked) && revocation::revoke(tx, &Revoked::Key(replaced))? {
+                returned_lists::keep_signatures(tx, replaced)?;
             }
         } else if host.nodes.len() > HOST_NODES_MAX {
             return Err(JoinRefusal::TooManyNodes.into());
@@ -201,8 +213,17 @@ pub fn record_holder(
         keep_number(tx, NodeName { role: holder.role, id })?;
         tx.put(HOSTS, name.clone(), &host);
     }
-    tx.put(HOLDERS, *key, holder);
+    put_holder(tx, *key, holder);
     Ok(())
+}
+
+/// Makes a key one whose certificates the cluster renews.
+pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
+    tx.put(HOLDERS, key, holder);
+    if tx.has(Behaviour::KeyAdmission) {
+        tx.delete(USED_KEYS, key);
+        tx.delete(WAITING_KEYS, key);
+    }
 }
 
 /// Makes sure that no other node draws the number of this one.
@@ -231,7 +252,7 @@ pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
             tx.put(LAST_NUMBERS, role.to_string(), &(last + SKIPPED_NUMBERS));
         }
     }
-    invitation::invitations(&tx.state)?.iter().for_each(|invitation| tx.delete(INVITATIONS, invitation.key));
+    invitation::invitations(&tx.state)?.iter().for_each(|invitation| invitation::delete(tx, invitation.key));
     Ok(())
 }
 
@@ -265,7 +286,9 @@ pub fn nodes_without_host(view: &dyn StateReader, nodes: &StorageNodes) -> Resul
     Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
-/// Removes a host. The leader has checked that it has no member of the metadata cluster.
+/// Removes a host, and revokes its keys. The leader has checked that it has no member of the metadata cluster.
+///
+/// The keys of users that were made on it end too, unless the host leaves by itself.
 pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Result<(), MetadataError> {
     let host = tx.get(HOSTS, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
     for node in host.nodes.keys().filter(|node| node.role == Role::Storage) {
@@ -276,6 +299,14 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
     for key in host.nodes.into_values().chain(host.key) {
         retire_key(tx, key)?;
     }
+    let is_leaving = tx.request.user == format!("{}/{name}", Role::Host);
+    for key in origin::forget_host(tx, name)?.into_iter().filter(|_| !is_leaving) {
+        if tx.request.credential == Some(CredentialId::Key(key)) {
+            return Err(Refusal::OwnKeyOnHost.into());
+        } else if revocation::revoke(tx, &Revoked::Key(key))? {
+            event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key })?;
+        }
+    }
     tx.delete(HOSTS, name.clone());
     Ok(())
 }
@@ -283,5 +314,6 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
 fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
     tx.delete(HOLDERS, key);
+    origin::delete(tx, CredentialId::Key(key));
     Ok(())
 }

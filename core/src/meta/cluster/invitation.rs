@@ -1,11 +1,14 @@
 //! Makes, checks and revokes invitations.
 
+use super::origin;
 use super::revocation::is_revoked;
 use crate::id::KeyId;
 use crate::limit::INVITATIONS_MAX;
 use crate::meta::state::{INVITATIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{InvitationInfo, InvitedRole, JoinRefusal, Principal, RevokeInvitation, Revoked};
+use crate::model::{
+    CredentialId, InvitationInfo, InvitedRole, JoinRefusal, Maker, Principal, RevokeInvitation, Revoked,
+};
 use crate::refusal::Refusal;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -28,9 +31,21 @@ pub fn add(tx: &mut Transaction<'_>, AddInvitation { info, now }: &AddInvitation
     if valid.len() >= INVITATIONS_MAX {
         return Err(JoinRefusal::TooManyInvitations.into());
     }
-    expired.iter().for_each(|invitation| tx.delete(INVITATIONS, invitation.key));
+    expired.iter().for_each(|invitation| delete(tx, invitation.key));
     tx.put(INVITATIONS, info.key, info);
+    origin::set(tx, CredentialId::Invitation(info.key), maker_of(info), *now)?;
     Ok(true)
+}
+
+/// Deletes an invitation.
+pub fn delete(tx: &mut Transaction<'_>, key: KeyId) {
+    tx.delete(INVITATIONS, key);
+    origin::delete(tx, CredentialId::Invitation(key));
+}
+
+/// Returns the maker of an invitation. The keys that join with it have the same one.
+pub fn maker_of(info: &InvitationInfo) -> Maker {
+    Maker::Key { key: info.by_key, name: info.by.clone() }
 }
 
 /// Returns false if the invitation was revoked before.

@@ -4,12 +4,13 @@
 //! depends on the record of its key, and on nothing that the old certificate says.
 
 use super::revocation::{is_revoked, revoke};
+use super::{admission, origin};
 use crate::id::{History, KeyId, NodeId, Role};
 use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
 use crate::meta::state::{HOLDERS, HOSTS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer};
+use crate::model::{CredentialId, IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer};
 use crate::refusal::Refusal;
 
 /// Replaces the issuer. The leader has checked its certificate.
@@ -25,7 +26,7 @@ pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), Metadata
     let history = tx.cluster()?.cluster.history;
     tx.put(ISSUER, (), &IssuerRecord { certificate, history, issuers });
     tx.put(SECRETS, (), &SecretRecord { issuer: Some(key), ..SecretRecord::read(&tx.state)? });
-    Ok(())
+    Ok(origin::set_to_caller(tx, CredentialId::Issuer(id))?)
 }
 
 /// Ends a rotation. Does nothing if a later rotation has ended first.
@@ -93,13 +94,7 @@ pub fn is_replaced(view: &dyn StateReader, own: KeyId, made_in: History) -> Resu
 /// [`JoinRefusal::UnknownKey`], [`Refusal::NodeRemoved`], and [`Refusal::Revoked`], also for a key that its host has replaced.
 pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder, MetadataError> {
     let holder = HOLDERS.get(view, key)?.ok_or(JoinRefusal::UnknownKey)?;
-    let is_user = matches!(holder.role, Role::Client | Role::Admin);
-    if is_revoked(view, &Revoked::Key(key))? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))? {
-        return Err(Refusal::Revoked.into());
-    }
-    if let (Role::Metadata, Some(name)) = (holder.role, &holder.host)
-        && HOSTS.get(view, name.clone())?.is_none_or(|host| host.nodes.values().all(|current| *current != key))
-    {
+    if admission::is_ended(view, key, &holder)? || is_replaced_member_key(view, key, &holder)? {
         return Err(Refusal::Revoked.into());
     }
     if let Some(node) = holder.node().filter(|node| node.role == Role::Storage)
@@ -108,6 +103,12 @@ pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder,
         return Err(Refusal::NodeRemoved.into());
     }
     Ok(holder)
+}
+
+/// Returns true for the key of a metadata node that its host no longer has.
+pub fn is_replaced_member_key(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
+    let (Role::Metadata, Some(name)) = (holder.role, &holder.host) else { return Ok(false) };
+    Ok(HOSTS.get(view, name.clone())?.is_none_or(|host| host.nodes.values().all(|current| *current != key)))
 }
 
 /// Returns up to [`LIST_PAGE_MAX`] certified keys that follow the key `after`.

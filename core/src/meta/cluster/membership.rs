@@ -158,6 +158,7 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
             record.incarnation.0 += 1;
             tx.counters.storage_nodes -= 1;
             tx.counters.losses += 1;
+            super::returned_lists::forget_node(tx, node)?;
         }
         _ => {}
     }

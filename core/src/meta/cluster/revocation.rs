@@ -1,14 +1,16 @@
-//! The revocation list: the users, keys and metadata nodes whose certificates the cluster refuses.
+//! The revocation list: the users, keys and metadata nodes whose certificates the cluster refuses. It also has the revoked
+//! access keys and the withdrawn rights, so that a recovery does not bring them back.
 //!
 //! The list only grows. So a node that has its first entries needs only the rest, and two lists can be merged in any order.
 //! Removed storage nodes are not in it: their records bar them.
 
-use super::issuer;
+use super::{issuer, origin};
+use crate::format::{Behaviour, FormatLevel};
 use crate::id::KeyId;
-use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX};
-use crate::meta::state::{REVOCATIONS, REVOKED, Transaction};
+use crate::limit::{REVOCATIONS_MAX, REVOCATIONS_PAGE_MAX, USER_REVOCATIONS_MAX};
+use crate::meta::state::{REVOCATIONS, REVOKED, Transaction, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{JoinRefusal, Revoked};
+use crate::model::{CredentialId, JoinRefusal, Revoked};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +48,22 @@ pub fn revoke(tx: &mut Transaction<'_>, revoked: &Revoked) -> Result<bool, Metad
     tx.put(REVOCATIONS, number, revoked);
     tx.put(REVOKED, revoked.clone(), &());
     tx.counters.revocations += 1;
+    if let Revoked::Key(key) = *revoked
+        && tx.has(Behaviour::KeyAdmission)
+        && WAITING_KEYS.contains(&tx.state, key)?
+    {
+        tx.delete(WAITING_KEYS, key);
+        origin::delete(tx, CredentialId::Key(key));
+    }
     Ok(true)
+}
+
+/// Adds the entry for an access key or for rights that are deleted, if the list has room for it.
+pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(), MetadataError> {
+    if tx.has(Behaviour::AllCredentialsRevoked) && tx.counters.revocations < USER_REVOCATIONS_MAX {
+        revoke(tx, deleted)?;
+    }
+    Ok(())
 }
 
 /// Revokes a key, unless that could leave no admin. Of two admins who revoke each other at once, one remains.
@@ -88,4 +105,25 @@ pub fn is_revoked(view: &dyn StateReader, revoked: &Revoked) -> Result<bool, Sta
 pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, StateError> {
     let rows = REVOCATIONS.range(first..).rows(view, REVOCATIONS_PAGE_MAX)?;
     Ok(rows.into_iter().map(|(_, revoked)| revoked).collect())
+}
+
+/// Like [`revocations`], as if the list had only the entries that a build of this format level can decode.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn revocations_up_to(view: &dyn StateReader, level: FormatLevel, first: u64) -> Result<Vec<Revoked>, StateError> {
+    if level.has(Behaviour::AllCredentialsRevoked) {
+        return revocations(view, first);
+    }
+    let (mut rows, mut skipped, mut page) = (REVOCATIONS.range(..).scan(), 0, Vec::new());
+    while page.len() < REVOCATIONS_PAGE_MAX
+        && let Some((_, revoked)) = rows.next(view)?
+    {
+        match revoked.level() <= level {
+            true if skipped < first => skipped += 1,
+            true => page.push(revoked),
+            false => {}
+        }
+    }
+    Ok(page)
 }

@@ -3,10 +3,11 @@
 use super::mark;
 use crate::id::InodeId;
 use crate::limit::DIRECTORY_GRANTS_MAX;
+use crate::meta::cluster::{origin, revocation};
 use crate::meta::record::{DirectoryGrants, IndexedGrant};
 use crate::meta::state::{GRANTED_BY, GRANTED_TO, GRANTS, Transaction};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
-use crate::model::{Principal, Rights};
+use crate::model::{CredentialId, Principal, Revoked, Rights};
 use crate::refusal::Refusal;
 
 /// Returns the grants on a directory itself.
@@ -36,9 +37,11 @@ pub fn set(
 ) -> Result<(), MetadataError> {
     let mut grants = on(&tx.state, directory)?;
     let had_grants = !grants.0.is_empty();
-    if grants.0.remove(principal).is_some() {
+    let before = grants.0.remove(principal);
+    if before.is_some() {
         remove_from_indexes(tx, directory, principal.clone())?;
     }
+    record_change(tx, directory, principal, before.unwrap_or_default(), rights)?;
     if !rights.is_empty() {
         grants.0.insert(principal.clone(), rights);
         let author = if tx.request.is_privileged { String::new() } else { tx.request.user.clone() };
@@ -56,9 +59,36 @@ pub fn set(
     Ok(())
 }
 
+/// Records who has added rights, and remembers withdrawn ones for a recovery.
+fn record_change(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    principal: &Principal,
+    before: Rights,
+    after: Rights,
+) -> Result<(), MetadataError> {
+    let id = CredentialId::Grant(directory, principal.clone());
+    if after.is_empty() {
+        origin::delete(tx, id);
+    } else if !after.without(before).is_empty() {
+        origin::set_to_caller(tx, id)?;
+    }
+    let (rights, time) = (before.without(after), tx.counters.time);
+    match principal {
+        _ if rights.is_empty() => Ok(()),
+        Principal::User(name) if revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? => Ok(()),
+        _ => {
+            revocation::remember_deleted(tx, &Revoked::Rights { directory, principal: principal.clone(), rights, time })
+        }
+    }
+}
+
 /// Deletes the grants of a directory that is deleted for good.
 pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    on(&tx.state, directory)?.0.into_keys().try_for_each(|principal| remove_from_indexes(tx, directory, principal))?;
+    for principal in on(&tx.state, directory)?.0.into_keys() {
+        origin::delete(tx, CredentialId::Grant(directory, principal.clone()));
+        remove_from_indexes(tx, directory, principal)?;
+    }
     tx.delete(GRANTS, directory);
     Ok(())
 }

@@ -39,6 +39,11 @@ impl Command {
             | Command::Enrol(_)
             | Command::RemoveHost(_)
             | Command::RevokeIssuers(_)
+            | Command::RecordKeyUse(_)
+            | Command::RecordRootKey(_)
+            | Command::RecordListReport(_)
+            | Command::AdmitKey(_)
+            | Command::SkipRevocationLists(_)
             | Command::SetNote(_)
             | Command::AddUser(_)
             | Command::RemoveUser(_)
@@ -47,6 +52,8 @@ impl Command {
             Command::Tick(_) | Command::ReserveInodes(_) | Command::OpenSession(_) | Command::EndSession(_) => {
                 Ok(Permit::ALL)
             }
+            // It concerns only the key of the caller.
+            Command::SetKeyHost(_) => Ok(Permit::ALL),
             Command::CreateUpload(create) => access.may_open(create.nonce, &create.target, create.replication),
             Command::TakeOverUpload(resume) => access.may_open(resume.nonce, &resume.target, resume.replication),
             Command::PlaceGroup(place) => access.may_continue(place.nonce),

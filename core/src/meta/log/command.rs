@@ -12,18 +12,21 @@ use crate::format::{Behaviour, FormatLevel};
 use crate::id::{Incarnation, InodeId, KeyId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
-use crate::meta::access::{bucket, bucket_setting, grant, key, lost_claim, user};
+use crate::meta::access::{bucket, bucket_setting, credential, grant, key, lost_claim, user};
 use crate::meta::blob::allocation::{Allocation, PlaceGroup};
 use crate::meta::blob::report;
 use crate::meta::blob::report::RecordCopies;
 use crate::meta::cluster::access_key::{self, AddAccessKey};
+use crate::meta::cluster::admission::{self as key_admission, RecordKeyUse, RecordRootKey};
 use crate::meta::cluster::event::RecordEvents;
 use crate::meta::cluster::history::ConfirmPosition;
 use crate::meta::cluster::host::{self, Enrol, Enrolment, RecordHolder};
 use crate::meta::cluster::invitation::{self, AddInvitation};
 use crate::meta::cluster::issuer;
 use crate::meta::cluster::membership::{Initialise, RegisterNode};
+use crate::meta::cluster::origin;
 use crate::meta::cluster::request::RecordRequest;
+use crate::meta::cluster::returned_lists::{self, RecordListReport};
 use crate::meta::cluster::revocation::{self, CheckedRevokeKey, RecordRevocations};
 use crate::meta::cluster::{event, history, membership, request, upgrade};
 use crate::meta::commit::checked::CheckedCommit;
@@ -48,14 +51,15 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
-    AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
+    AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
     ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed,
     CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
     DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, GivenUp, Home, ImportKeySecret, KeySecret,
     ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey,
     Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey,
-    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, SetAttributes, SetBucketLimit, SetClaim,
-    SetIssuer, SetKeeperCopies, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication, StoredObject,
+    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes, SetBucketLimit, SetClaim,
+    SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication,
+    SkipRevocationLists, StoredObject,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -167,7 +171,7 @@ commands! {
     repeatable DiscardChunks   => bool,            recovery::discard_unknown;
     once       RecordRequest   => (),              request::record;
     once       CheckedRevokeKey  => bool,          revocation::revoke_key;
-    repeatable RecordRevocations => u64,           revocation::record;
+    repeatable RecordRevocations => u64,           credential::record_revocations;
     repeatable RecordEvents    => (),              event::record;
     once       SetAttributes   => ListEntry,       attribute::set;
     once       Purge           => Purged,          deleted::purge;
@@ -206,6 +210,12 @@ commands! {
     [SECOND]
     once       SetKeeperCopies => ChangedReplication, copies::set;
     once       GiveUpKeeper    => GivenUp,         give_up::give_up;
+    repeatable RecordKeyUse    => bool,            key_admission::record_use;
+    repeatable RecordRootKey   => bool,            key_admission::record_root_key;
+    repeatable RecordListReport => (),             returned_lists::record;
+    once       AdmitKey        => bool,            key_admission::admit;
+    repeatable SkipRevocationLists => (),          returned_lists::skip;
+    repeatable SetKeyHost      => (),              origin::set_own_host;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -225,6 +235,9 @@ impl Command {
             }
             Command::RecordEvents(RecordEvents { events }) => {
                 events.iter().map(|event| event.decision.level()).max().unwrap_or_default()
+            }
+            Command::RecordRevocations(RecordRevocations { entries }) => {
+                entries.iter().map(Revoked::level).max().unwrap_or_default()
             }
             _ => self.level_of_row(),
         }
@@ -254,6 +267,7 @@ impl Command {
             Command::SetMembership(SetMembership { users, .. }) => users.len(),
             Command::TakeClaims(TakeClaims { claims }) => claims.len(),
             Command::Enrol(Enrol { nodes, .. }) => nodes.len(),
+            Command::SkipRevocationLists(SkipRevocationLists { nodes }) => nodes.len(),
             Command::EndSession(_) => CLAIMED_FILES_MAX as usize,
             Command::DeleteObjects(DeleteObjects { objects, .. }) => objects.len(),
             Command::CompleteMultipart(CompleteMultipart { parts, .. }) => parts.len(),
@@ -360,6 +374,20 @@ impl fmt::Display for Command {
             Command::Enrol(Enrol { sender, holder, nodes, .. }) => {
                 write!(f, "enrol the key {holder} and {} nodes for the key {sender}", nodes.len())
             }
+            Command::RecordKeyUse(RecordKeyUse { presented, .. }) => {
+                write!(f, "record the first use of the key {} of {}", presented.key, presented.holder)
+            }
+            Command::RecordRootKey(RecordRootKey { presented, .. }) => {
+                write!(f, "record the key {} of {}", presented.key, presented.holder)
+            }
+            Command::RecordListReport(RecordListReport { node, saved, .. }) => {
+                write!(f, "record that node {node} has returned its revocations, and saved {saved}")
+            }
+            Command::AdmitKey(AdmitKey { key, .. }) => write!(f, "admit the key {key}"),
+            Command::SkipRevocationLists(SkipRevocationLists { nodes }) => {
+                write!(f, "stop waiting for the revocation lists of {} nodes", nodes.len())
+            }
+            Command::SetKeyHost(SetKeyHost { host }) => write!(f, "record that the own key was made on {host:?}"),
             Command::RemoveHost(RemoveHost { name }) => write!(f, "remove the host {name:?}"),
             Command::SetNote(SetNote { user, note }) => write!(f, "set the note of {user:?} to {note}"),
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),

@@ -90,6 +90,9 @@ impl Command {
             | Command::RaiseLevel(_) => true,
             // The leader reports its own reasons for a drain.
             Command::SetNodeMode(_) => *caller != Caller::Cluster,
+            // These write their events themselves, because only the state says whether they change anything.
+            Command::RecordRootKey(_) | Command::AdmitKey(_) | Command::SkipRevocationLists(_) => false,
+            Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => false,
             Command::Initialise(_)
             | Command::Tick(_)
             | Command::RegisterNode(_)

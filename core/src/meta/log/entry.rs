@@ -7,14 +7,14 @@ use crate::format::{Added, Behaviour, FormatLevel};
 use crate::limit::{CLIENT_CLOCK_AHEAD_MAX_MS, COMMAND_BYTES_MAX};
 use crate::meta::access::{self, Access};
 use crate::meta::blob::allocation::PlaceGroup;
-use crate::meta::cluster::{event, history, request};
+use crate::meta::cluster::{event, history, request, revocation};
 use crate::meta::commit::upload::CreateUpload;
 use crate::meta::inode::quota;
 use crate::meta::record::{Caller, RequestRecord};
 use crate::meta::session::lifetime;
 use crate::meta::state::Transaction;
 use crate::meta::table::{Changes, MetadataError, StateError, StateOverlay, StateReader};
-use crate::model::RequestKey;
+use crate::model::{CredentialId, RequestKey, Revoked, Signer};
 use crate::position::LeadershipId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -98,6 +98,23 @@ impl Entry {
         Digest::of(&encoding::encode(&(&self.caller, self.request.map(|key| (key.id, key.first_tried)), command)))
     }
 
+    /// Notes with which credential the request was sent. Its key may have been revoked since the leader checked it.
+    fn note_credential(&self, tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
+        tx.request.received = self.wall_time.unwrap_or_default();
+        tx.request.credential = match &self.caller {
+            Caller::Certified { key, .. } if revocation::is_revoked(&tx.state, &Revoked::Key(*key))? => {
+                return Err(Refusal::Revoked.into());
+            }
+            Caller::Certified { key, .. } => Some(CredentialId::Key(*key)),
+            Caller::Signed { signer: Signer::Key(id, _), .. } => Some(CredentialId::AccessKey(id.clone())),
+            Caller::Signed { signer: Signer::Anonymous, .. }
+            | Caller::Cluster
+            | Caller::Client(_)
+            | Caller::Admin(_) => None,
+        };
+        Ok(())
+    }
+
     /// Executes the command if its caller may. With a request key, it is executed only once, and a retry returns the first result. A change
     /// that depends on locks is refused if their session has ended.
     fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
@@ -108,6 +125,7 @@ impl Entry {
         tx.request.user = access::user_of(&tx.state, &self.caller)?;
         tx.request.is_signed = matches!(self.caller, Caller::Signed { .. });
         tx.request.is_privileged = self.caller.is_privileged();
+        self.note_credential(tx)?;
         // A retry gets its result without this check: the change was allowed when it was made.
         let run = |tx: &mut Transaction<'_>| -> Result<Outcome, MetadataError> {
             let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;

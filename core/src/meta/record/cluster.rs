@@ -3,7 +3,7 @@
 use crate::build::Build;
 use crate::checksum::Digest;
 use crate::format::{Added, FormatLevel};
-use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, NodeId, Role, StoreId};
+use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode, Signer};
 use crate::settings::ClusterSettings;
@@ -120,6 +120,15 @@ pub enum Caller {
         /// Whose rights the request has.
         signer: Signer,
     },
+    /// Like [`Caller::Client`] or [`Caller::Admin`], with the key that has sent the request.
+    Certified {
+        /// The name in the certificate.
+        name: String,
+        /// True if the caller passes every check of rights.
+        is_admin: bool,
+        /// The key in the certificate.
+        key: KeyId,
+    },
 }
 
 impl Caller {
@@ -128,6 +137,7 @@ impl Caller {
     pub fn level(&self) -> FormatLevel {
         match self {
             Caller::Cluster | Caller::Client(_) | Caller::Admin(_) | Caller::Signed { .. } => FormatLevel::FIRST,
+            Caller::Certified { .. } => FormatLevel::SECOND,
         }
     }
 
@@ -142,10 +152,20 @@ impl Caller {
         }
     }
 
+    /// Adds the key to a caller that has sent a request with its own certificate.
+    #[must_use]
+    pub fn with_key(self, key: KeyId) -> Caller {
+        match self {
+            Caller::Client(name) => Caller::Certified { name, is_admin: false, key },
+            Caller::Admin(name) => Caller::Certified { name, is_admin: true, key },
+            Caller::Cluster | Caller::Signed { .. } | Caller::Certified { .. } => self,
+        }
+    }
+
     /// Returns true if the caller passes every check of rights.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
-        matches!(self, Caller::Cluster | Caller::Admin(_))
+        matches!(self, Caller::Cluster | Caller::Admin(_) | Caller::Certified { is_admin: true, .. })
     }
 
     /// Returns the name of the caller, for tokens and events.
@@ -153,7 +173,10 @@ impl Caller {
     pub fn name(&self) -> &str {
         match self {
             Caller::Cluster => "the cluster",
-            Caller::Client(name) | Caller::Admin(name) | Caller::Signed { gateway: name, .. } => name,
+            Caller::Client(name)
+            | Caller::Admin(name)
+            | Caller::Signed { gateway: name, .. }
+            | Caller::Certified { name, .. } => name,
         }
     }
 }

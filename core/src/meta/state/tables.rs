@@ -9,12 +9,13 @@ use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
     DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord,
     IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord,
-    NodeRecord, OldVersion, ReceiptRecord, RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord,
-    TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource,
+    SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
-    BucketInfo, BucketName, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota, Revoked, Rights,
+    BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
+    Revoked, Rights,
 };
 use crate::name::NameBytes;
 use crate::position::{LeadershipId, LogPosition};
@@ -220,6 +221,18 @@ tables! {
     0x7D FORMER_BUCKETS: Table<(String, u64), BucketName> => FormerBucket;
     /// How many buckets of each owner were removed.
     0x7E FORMER_BUCKET_COUNTS: Table<String, u64> => FormerBucketCount;
+    /// Who has made each credential, and when. Those from before this level have no row.
+    0x84 ORIGINS: Table<CredentialId, OriginRecord> => Origin;
+    /// The keys of users that were made on each host.
+    0x85 MADE_ON: Table<(String, KeyId), ()> => MadeOn;
+    /// The keys that the cluster accepts, and whose certificates it does not renew.
+    0x86 USED_KEYS: Table<KeyId, KeyHolder> => UsedKey;
+    /// The keys that the cluster has not known since a recovery, until an administrator admits or revokes them.
+    0x87 WAITING_KEYS: Table<KeyId, KeyHolder> => WaitingKey;
+    /// The latest recovery, and the revocation lists that it waits for.
+    0x88 RECOVERY: Table<(), RecoveryRecord> => Recovery;
+    /// The lost keys of metadata nodes whose signatures still count.
+    0x89 REPLACED_SIGNERS: Table<(), ReplacedSigners> => ReplacedSigners;
 }
 
 macro_rules! versions {
@@ -265,9 +278,12 @@ versions! {
     MultipartRecord: 1;
     NodeRecord: 2;
     OldVersion: 2;
+    OriginRecord: 1;
     PartInfo: 1;
     Quota: 1;
     ReceiptRecord: 1;
+    RecoveryRecord: 1;
+    ReplacedSigners: 1;
     RequestId: 1;
     RequestRecord: 2, 3 at SECOND;
     Revoked: 1;

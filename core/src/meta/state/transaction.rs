@@ -5,8 +5,9 @@ use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId, SessionId};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
 use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
+use crate::model::CredentialId;
 use crate::refusal::Refusal;
-use crate::time::{ClusterTime, FileTime};
+use crate::time::{ClusterTime, FileTime, WallTime};
 
 /// A transaction on the metadata state: the state with uncommitted changes, and the counters.
 #[derive(Clone)]
@@ -34,6 +35,10 @@ pub struct RequestOrigin {
     pub is_privileged: bool,
     /// True if the request comes through a gateway.
     pub is_signed: bool,
+    /// The key or access key that has sent the request, if the entry has it.
+    pub credential: Option<CredentialId>,
+    /// The time of the entry by the clock of the leader. Zero below the second format level.
+    pub received: WallTime,
     /// The time by the clock of the caller.
     pub time: FileTime,
     /// What the trash records for removals.

@@ -3,7 +3,7 @@
 use crate::id::{
     BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce,
 };
-use crate::model::{MultipartId, Revoked};
+use crate::model::{MultipartId, Principal, Revoked, Rights};
 use crate::name::NameBytes;
 use crate::position::LeadershipId;
 use crate::time::ClusterTime;
@@ -74,6 +74,10 @@ impl Key for Revoked {
             Revoked::Key(id) => (1_u64, u128::from_be_bytes(id.0)).write(key),
             Revoked::Member(node) => (2_u64, *node).write(key),
             Revoked::IssuersBefore(history) => (3_u64, history.0).write(key),
+            Revoked::AccessKey(id, salt) => (4_u64, id.as_str().to_owned(), *salt).write(key),
+            Revoked::Rights { directory, principal, rights, time } => {
+                (5_u64, (*directory, principal.clone(), u64::from(rights.0), *time)).write(key);
+            }
         }
     }
 
@@ -83,6 +87,11 @@ impl Key for Revoked {
             1 => Some(Revoked::Key(KeyId(u128::read(key)?.to_be_bytes()))),
             2 => NodeId::read(key).map(Revoked::Member),
             3 => Some(Revoked::IssuersBefore(History(u64::read(key)?))),
+            4 => Some(Revoked::AccessKey(String::read(key)?.try_into().ok()?, u64::read(key)?)),
+            5 => {
+                let (directory, principal, rights, time) = <(InodeId, Principal, u64, ClusterTime)>::read(key)?;
+                Some(Revoked::Rights { directory, principal, rights: Rights(rights.try_into().ok()?), time })
+            }
             _ => None,
         }
     }

@@ -181,7 +181,7 @@ fn every_pair_of_the_state_belongs_to_a_table() {
         let longer = [key.as_slice(), b"\xff"].concat();
         assert!(inspect::record(&longer, value).is_err(), "{told}");
     }
-    assert_eq!(kinds.len(), 35, "{kinds:?}");
+    assert_eq!(kinds.len(), 36, "{kinds:?}");
     assert_eq!(inspect::record(&[ENGINE_TABLES], b"anything"), Ok(None));
     assert!(inspect::record(&[ENGINE_TABLES - 1], b"anything").is_err());
     assert!(inspect::record(&[], &[]).is_err());

@@ -9,7 +9,7 @@ use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId,
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
 use crate::meta::blob::freed;
 use crate::meta::cluster::event::RecordEvents;
-use crate::meta::cluster::{event, host, query};
+use crate::meta::cluster::{admission, event, host, query, returned_lists};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::inode::{reservation, usage};
@@ -17,7 +17,7 @@ use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, Secr
 use crate::meta::session::lifetime;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
 use crate::meta::table::{Changes, MetadataError, StateError, StateReader};
-use crate::model::{Decision, Event};
+use crate::model::{Decision, Event, RecoveryAdmin};
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, WallTime};
 use crate::token::TokenSecret;
@@ -38,7 +38,7 @@ const SKIPPED_INCARNATIONS: u64 = 1000;
 const UPLOADS_AT_ONCE: usize = 256;
 
 /// Returns the changes that begin a new history: they skip ids and cluster time that may have been used since the state
-/// was saved, end all sessions, and replace the secret of the tokens.
+/// was saved, end all sessions, and replace the secret of the tokens. Clients then wait for the revocation lists of the storage nodes.
 /// `now` is the time of the event that records the recovery.
 ///
 /// # Errors
@@ -54,6 +54,7 @@ pub fn begin_history(
     reservation::end_all(&mut tx)?;
     lifetime::end_all(&mut tx)?;
     host::forget_recent(&mut tx)?;
+    returned_lists::await_all(&mut tx, now)?;
     let counters = &mut tx.counters;
     let first = counters.next_blob;
     let next = |id: u64| (id + SKIPPED_IDS).max(history.number() * IDS_PER_SECOND);
@@ -86,6 +87,16 @@ pub fn begin_history(
     let events = vec![Event { at: now, decision: Decision::MetadataRecovered { files: tx.counters.files, history } }];
     event::record(&mut tx, &RecordEvents { events })?;
     usage::write(&mut tx)?;
+    Ok(tx.into_changes())
+}
+
+/// Returns the changes that let an administrator in at once. Call this after [`begin_history`].
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn admit_administrator(view: &dyn StateReader, admin: &RecoveryAdmin) -> Result<Changes, StateError> {
+    let mut tx = Transaction::open(view)?;
+    admission::set_recovery_admin(&mut tx, admin)?;
     Ok(tx.into_changes())
 }
 

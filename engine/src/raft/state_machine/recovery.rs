@@ -8,6 +8,7 @@ use crate::raft::types::{LogEntry, LogId, Membership, StoredMembership};
 use crate::raft::view::StoreView;
 use dfs_core::id::History;
 use dfs_core::meta::{Changes, recovery};
+use dfs_core::model::RecoveryAdmin;
 use dfs_core::time::WallTime;
 use dfs_core::token::TokenSecret;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -48,6 +49,7 @@ impl StateMachine {
         history: History,
         secret: TokenSecret,
         now: WallTime,
+        admin: Option<RecoveryAdmin>,
         entry: LogId,
         members: Membership,
     ) -> io::Result<()> {
@@ -61,6 +63,9 @@ impl StateMachine {
                 (APPLIED_KEY.to_vec(), Some(codec::encode(&LogIdForm::from(entry)))),
             ];
             write(store, begun.into_iter().chain(own).collect())?;
+            if let Some(admin) = admin {
+                write(store, recovery::admit_administrator(&StoreView(store), &admin).map_err(io::Error::other)?)?;
+            }
             while let Some(closed) = recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)? {
                 write(store, closed)?;
             }

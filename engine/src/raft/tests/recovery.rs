@@ -27,6 +27,7 @@ impl Cluster {
             source,
             lost,
             cluster: None,
+            admin: None,
             levels: Default::default(),
         };
         let recovered = world.scope.enter(recover.run()).await;

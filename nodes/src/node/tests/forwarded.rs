@@ -37,7 +37,9 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let listed = cluster.list_as(follower, &for_client(&list)).await;
     let denied = Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
     assert_eq!(listed, Err(CallError::Refused(denied)), "the rights of the client apply");
-    let listed = cluster.list_as(follower, &ServeForwarded { role: Role::Admin, ..for_client(&list) }).await;
+    let listed = cluster
+        .list_as(follower, &ServeForwarded { role: Role::Admin, key: KeyId([8; 16]), ..for_client(&list) })
+        .await;
     assert!(listed.unwrap().entries.is_empty());
     let refused = Err(CallError::Refused(Refusal::NotPermitted));
     assert_eq!(cluster.list_as(client, &for_client(&list)).await, refused);
@@ -54,7 +56,7 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     // A gateway keeps its role, and the leader looks up the key of its signer.
     let for_gateway = |request| {
         let signed = ServeSigned { signer: Signer::Key("unknown".parse().unwrap(), 1), request };
-        ServeForwarded { role: Role::Gateway, ..for_client(&signed) }
+        ServeForwarded { role: Role::Gateway, key: KeyId([9; 16]), ..for_client(&signed) }
     };
     assert_eq!(cluster.list_as(follower, &for_gateway(ForwardRequest::new(&list))).await, refused);
     let buckets = for_gateway(ForwardRequest::new(&ListBuckets { after: None }));

@@ -245,12 +245,16 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
         build: Default::default(),
         machine: None,
     };
-    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new(), None)
+    let (admin, gateway) = (connect(&cluster, Role::Admin, "root"), connect(&cluster, Role::Gateway, "1"));
+    let named = dfs_core::model::RecoveryAdmin { key: admin.key_id(), name: "root".to_owned(), host: None };
+    crate::recover(&settings, environment, crate::find_backup(&path).unwrap(), BTreeSet::new(), None, Some(named))
         .await
         .unwrap()
         .unwrap();
     let metadata = cluster.start(settings).await;
-    let (admin, gateway) = (connect(&cluster, Role::Admin, "root"), connect(&cluster, Role::Gateway, "1"));
+    let unknown = gateway.access_keys().fetch(&keys[0].info.id).await.unwrap_err();
+    assert!(matches!(unknown, ClientError::Refused(Refusal::KeyNotAdmitted { .. })), "{unknown:?}");
+    admin.admin().admit_key(gateway.key_id(), None).await.unwrap();
     for key in &keys {
         let lost = gateway.access_keys().fetch(&key.info.id).await.unwrap_err();
         assert_eq!(lost.bucket_refusal(), Some(&BucketRefusal::SecretLost));

@@ -126,7 +126,7 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
         stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
         machine: None,
     };
-    crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None).await.unwrap().unwrap();
+    crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None, None).await.unwrap().unwrap();
     let metadata = cluster.start(settings).await;
     thief.wait_for(Role::Metadata, &metadata, revoked).await;
     assert_eq!(admin.ask(&[&metadata], &ListRevocations { first: 0 }).await, Ok(vec![Revoked::Key(stolen)]));

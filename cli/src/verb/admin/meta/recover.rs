@@ -1,5 +1,7 @@
 //! `meta recover`: makes one metadata node the first of a recovered cluster.
 
+mod administrator;
+
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::node_environment::{self, with_node};
@@ -10,11 +12,11 @@ use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::node::run::load_settings;
 use crate::view::output::note;
 use crate::view::table::count;
+use administrator::{Administrator, AdministratorArgs};
 use clap::Args;
 use dfs_core::id::{NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
-use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
 use std::path::PathBuf;
 
@@ -36,6 +38,8 @@ If the metadata is an old copy, its log has grown since, so these numbers can mi
 
 Changes that the node or the backup does not have are lost, so keep the other disks until you have checked the result.
 
+The recovered cluster serves one administrator at once: a new one with --recovery-key, or the one that --admin names. Other clients wait until all storage nodes have returned their revocation lists. Keys that the recovered metadata does not know need `dfs-cli certs admit`.
+
 A backup does not contain the secret behind S3 access keys. After a restore with --from, they work again when `dfs-cli s3 secret import` has run.";
 
 #[derive(Args, Debug)]
@@ -55,6 +59,8 @@ pub struct RecoverArgs {
     /// The other metadata nodes, whose disks are lost for good
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<NodeName>,
+    #[command(flatten)]
+    administrator: AdministratorArgs,
     /// Only show what the metadata of this node contains
     #[arg(long, conflicts_with = "from")]
     dry_run: bool,
@@ -78,10 +84,22 @@ impl RecoverArgs {
                 }
                 None => (None, load_settings(Role::Metadata, self.config.as_deref(), Vec::new())?),
             };
+            let admin = match self.dry_run {
+                true => None,
+                false => self.administrator.choose(&world, &settings, machine.as_ref(), root.as_ref())?,
+            };
             let environment = node_environment::open_without_metrics(&settings)?;
             let scope = environment.world.scope.clone();
             let cluster = machine.as_ref().map(MachineDirectory::read).transpose()?.map(|file| file.cluster);
-            let recovered = dfs_nodes::recover(&settings, environment, source, lost, cluster).await;
+            let recovered = dfs_nodes::recover(
+                &settings,
+                environment,
+                source,
+                lost,
+                cluster,
+                admin.as_ref().map(|admin| admin.record.clone()),
+            )
+            .await;
             scope.kill();
             let recovered = recovered.map_err(|error| match error {
                 StartError::InUse => Failure::new(Exit::Failure, error),
@@ -97,15 +115,30 @@ impl RecoverArgs {
                 DiskLabel { node, cluster: directory.read()?.cluster }.write_settled(&settings.data)?;
             }
             // The recovery is done, so the advice holds even if this fails.
-            let issued = match &root {
-                Some(root) => set_issuer(&world, root, settings).await,
+            let saved = match &admin {
+                Some(admin) if recovered.guards_keys => admin.save(machine.as_ref()),
+                None if recovered.guards_keys => {
+                    note(
+                        "warning: no administrator was named, so all clients wait for every storage node; if one is lost, recover again with --admin FILE",
+                    );
+                    Ok(())
+                }
+                _ => {
+                    note(
+                        "warning: this metadata has format level 1, so it accepts keys that it does not know, and revoked access keys work again",
+                    );
+                    Ok(())
+                }
+            };
+            let issued = match root.as_ref().zip(admin.as_ref()) {
+                Some((root, admin)) => set_issuer(&world, root, admin, settings).await,
                 None => Ok(()),
             };
             advise(&recovered, node, machine.is_some());
             if self.from.is_some() {
                 note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
             }
-            issued.map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`"))
+            issued.map_err(|failure| failure.hint("start the service, and run `dfs-cli certs rotate`")).and(saved)
         })
     }
 
@@ -140,11 +173,15 @@ impl RecoverArgs {
 }
 
 /// Runs the recovered node for a moment, and gives it a new issuer.
-async fn set_issuer(world: &World, root: &RecoveryKey, settings: NodeSettings) -> Result<(), Failure> {
+async fn set_issuer(
+    world: &World,
+    root: &RecoveryKey,
+    admin: &Administrator,
+    settings: NodeSettings,
+) -> Result<(), Failure> {
+    let key = admin.key.ok_or_else(|| Failure::new(Exit::Usage, "the key of the administrator is of another kind"))?;
     with_node(settings, async |node| {
-        // A fixed name could be that of a removed user, which the cluster refuses.
-        let name = format!("recovery-{:08x}", world.entropy.number() as u32);
-        let admin = root.admin(world, &name, OwnKey::generate(world), vec![node.address().into()])?;
+        let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
         Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
     })
     .await

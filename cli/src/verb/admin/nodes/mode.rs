@@ -1,6 +1,7 @@
 //! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service, and back.
 
 use crate::command::connect::ClusterArgs;
+use crate::command::descent::{self, DescentArgs};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
@@ -9,7 +10,8 @@ use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
-use dfs_client::{Client, DrainProgress};
+use dfs_client::{Client, DrainProgress, PreparedDescent};
+use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::repair::WaitReason;
 use dfs_core::unit::ByteCount;
@@ -46,7 +48,7 @@ Examples:
   dfs-cli nodes remove storage-4
   dfs-cli nodes remove --host oak
 
-The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed. With --host, all keys of a machine that has joined are revoked too, for good.";
+The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed. With --host, all keys of a machine that has joined are revoked too, for good. That includes the keys of users that were made on it, such as that of the administrator from `dfs-cli init`.";
 
 const ACTIVATE_EXAMPLES: &str = "\
 Example:
@@ -104,6 +106,8 @@ pub struct RemoveArgs {
     /// Remove a dead node although it has the only copies of some chunks
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    descent: DescentArgs,
     #[command(flatten)]
     target: NodeArgs,
 }
@@ -237,6 +241,14 @@ impl RemoveArgs {
                 Err(failure) if failure.exit == Exit::NotFound && host.is_some() => Vec::new(),
                 nodes => names_of(&nodes?),
             };
+            let prepared = match host {
+                Some(host) => Some(self.prepare_descent(client, host).await?),
+                None if self.descent.is_given() => {
+                    return Err(Failure::new(Exit::Usage, "--made-since needs --host, and a machine that has joined")
+                        .hint("use it with `dfs-cli certs revoke` for the key of the node"));
+                }
+                None => None,
+            };
             let mut losses = Vec::new();
             for node in &nodes {
                 losses.push(self.check(client, *node).await?);
@@ -252,12 +264,26 @@ impl RemoveArgs {
                     lost.map(|only| format!(", and with it {only}")).unwrap_or_default()
                 ));
             }
-            if let Some(host) = host {
+            if let Some((host, prepared)) = host.zip(prepared) {
                 client.joining().remove_host(host).await?;
                 note(format_args!("removed the host {host}, and revoked its keys"));
+                descent::finish(client, prepared).await?;
             }
             Ok(())
         })
+    }
+
+    /// Finds what ends with a host. Fails before any node is removed if the cluster would refuse to remove the host.
+    async fn prepare_descent(&self, client: &Client, host: &str) -> Result<PreparedDescent, Failure> {
+        let prepared = self.descent.prepare(client, Ancestor::Host(host.to_owned())).await?;
+        let is_own = |found: &Descendant| found.fate == Fate::OwnKey && found.info.host.as_deref() == Some(host);
+        if prepared.plan().iter().any(is_own) {
+            let message = format!("your own key was made on {host}, and would end with it");
+            return Err(Failure::new(Exit::Refused, message).hint(
+                "run this as another administrator; `dfs-cli certs admin NAME` makes one with the recovery key",
+            ));
+        }
+        Ok(prepared)
     }
 
     /// Fails unless a node may be removed. Describes the chunks that are lost with it, if any.

@@ -29,7 +29,7 @@ Examples:
   dfs-cli certs renew --recovery-key recovery.key     those of this machine, after they have expired or were lost
   dfs-cli certs renew --dir certs                     all of an authority of your own
 
-A cluster from `dfs-cli init` renews by itself. With an authority of your own, copy each new .pem and .key to its machine; the old keys stay valid until they expire or are revoked. Running nodes and mounts use new certificates within ten seconds.";
+A cluster from `dfs-cli init` renews by itself. With --recovery-key, a key whose file is missing is replaced, and the cluster revokes the old one when the node has used the new one. With an authority of your own, copy each new .pem and .key to its machine; the old keys stay valid until they expire or are revoked. Running nodes and mounts use new certificates within ten seconds.";
 
 const ROTATE_EXAMPLES: &str = "\
 Example:
@@ -189,6 +189,11 @@ impl AdminArgs {
             }
             error => error,
         });
+        if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
+            // The renewal lists the key, also while other requests wait after a recovery. `close` tries it again.
+            drop(client.joining().renew().await);
+            own_client_file::record_host(&client, &MachineArgs::default(), cluster.id).await;
+        }
         client.close().await;
         let cluster = leadership?.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id;
         own_client_file::write(&path, cluster, self.metadata, client.joining().credentials(), key)?;

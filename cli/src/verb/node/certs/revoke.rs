@@ -2,23 +2,27 @@
 
 use super::{own_authority, owner};
 use crate::command::connect::ClusterArgs;
+use crate::command::descent::{self, DescentArgs};
 use crate::command::exit::Exit;
 use crate::command::failure::Failure;
 use crate::local::certificate::{self, CertificateDirectory};
 use crate::view::output::{note, print};
 use clap::Args;
+use dfs_client::Client;
+use dfs_core::descent::Ancestor;
 use dfs_core::id::KeyId;
 use dfs_core::wire::metadata::Revoked;
 use dfs_transport::authority::CertificateSummary;
 use dfs_transport::world::World;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
   dfs-cli certs revoke 3f9c0d1e5a7b42c8960e1f2a3b4c5d6e
   dfs-cli certs revoke /etc/dfs/storage-4.pem
+  dfs-cli certs revoke stolen.toml --made-since 2026-11-20 --dry-run
 
-`dfs-cli certs list` shows the keys. Open connections are closed, by storage nodes after their next heartbeat. The owner keeps its rights and its other keys; `dfs-cli users remove` locks out a user.";
+`dfs-cli certs list` shows the keys. Open connections are closed, by storage nodes after their next heartbeat. The invitations and access keys that this key has made end with it. All else that descends from it is listed, and ends only with --made-since. The owner keeps its rights and its other keys; `dfs-cli users remove` locks out a user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = REVOKE_EXAMPLES)]
@@ -26,6 +30,11 @@ pub struct RevokeArgs {
     /// Id of the key, or a certificate file or client file that has it
     #[arg(value_name = "KEY|FILE")]
     key: PathBuf,
+    #[command(flatten)]
+    descent: DescentArgs,
+    /// Only list what would end
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -40,42 +49,52 @@ pub struct RevokedArgs {
 impl RevokeArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let client = self.cluster.client(world)?;
-        let (key, certificate) = self.find_key()?;
-        if certificate.as_ref().is_some_and(|certificate| certificate.domain != client.identity().domain) {
-            return Err(Failure::new(
-                Exit::Usage,
-                "the certificate is from another authority than that of this cluster",
-            )
-            .hint("choose its cluster with --cluster"));
-        }
-        let revoked = client.admin().revoke_key(key).await;
-        let holders = if revoked.is_ok() { client.joining().holders().await.unwrap_or_default() } else { Vec::new() };
+        let revoked = self.revoke(&client).await;
         client.close().await;
-        let holder = holders.iter().find(|(known, _)| *known == key).map(|(_, holder)| holder.to_string());
+        revoked
+    }
+
+    async fn revoke(&self, client: &Client) -> Result<(), Failure> {
+        let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
+        let prepared = self.descent.prepare(client, Ancestor::Key(key)).await?;
+        let held = prepared.credentials().filter_map(|info| info.credential.held_key()).find(|held| held.0 == key);
+        let holder = held.map(|(_, holder)| holder.to_string());
         let owner = certificate.as_ref().map(owner).or(holder).unwrap_or_else(|| "an unknown owner".to_owned());
-        match revoked? {
+        if self.dry_run {
+            note(format_args!("would revoke key {key} of {owner}"));
+            descent::report(&prepared.plan(), "would end");
+            return Ok(());
+        }
+        match client.admin().revoke_key(key).await? {
             true => note(format_args!("revoked key {key} of {owner}")),
             false => note(format_args!("key {key} of {owner} was revoked already")),
         }
-        Ok(())
+        descent::finish(client, prepared).await
     }
+}
 
-    /// Returns the key to revoke, and its certificate if that is on this machine.
-    fn find_key(&self) -> Result<(KeyId, Option<CertificateSummary>), Failure> {
-        if let Some(key) = self.key.to_str().and_then(|text| text.parse().ok()) {
-            return Ok((key, known_certificates(&self.cluster).into_iter().find(|known| known.key == key)));
-        }
-        if !self.key.exists() {
-            let message = format!("{} is neither a file nor the id of a key, which has 32 digits", self.key.display());
-            return Err(Failure::new(Exit::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
-        }
-        let certificate = certificate::inspect(&self.key)?;
-        if certificate.is_authority {
-            return Err(Failure::new(Exit::Usage, "the authority cannot be revoked")
-                .hint("create a new one, issue all certificates again and restart all nodes"));
-        }
-        Ok((certificate.key, Some(certificate)))
+/// Returns the key that an operator has named by its id or by a file, and its certificate if that is on this machine.
+pub(super) fn find_key(
+    named: &Path,
+    cluster: &ClusterArgs,
+    client: &Client,
+) -> Result<(KeyId, Option<CertificateSummary>), Failure> {
+    if let Some(key) = named.to_str().and_then(|text| text.parse().ok()) {
+        return Ok((key, known_certificates(cluster).into_iter().find(|known| known.key == key)));
     }
+    if !named.exists() {
+        let message = format!("{} is neither a file nor the id of a key, which has 32 digits", named.display());
+        return Err(Failure::new(Exit::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
+    }
+    let certificate = certificate::inspect(named)?;
+    if certificate.is_authority {
+        return Err(Failure::new(Exit::Usage, "the authority cannot be revoked or admitted")
+            .hint("create a new one, issue all certificates again and restart all nodes"));
+    } else if certificate.domain != client.identity().domain {
+        return Err(Failure::new(Exit::Usage, "the certificate is from another authority than that of this cluster")
+            .hint("choose its cluster with --cluster"));
+    }
+    Ok((certificate.key, Some(certificate)))
 }
 
 impl RevokedArgs {
@@ -89,6 +108,8 @@ impl RevokedArgs {
             Revoked::Key(key) if let Some(certificate) = known.iter().find(|known| known.key == *key) => {
                 format!("{entry} of {}\n", owner(certificate))
             }
+            // These rights may have been granted again.
+            Revoked::Rights { .. } => String::new(),
             _ => format!("{entry}\n"),
         };
         print(entries.iter().map(line).collect::<String>())

@@ -1,0 +1,96 @@
+//! `certs list`: everything that lets somebody in.
+
+use super::{own_authority, owner, state};
+use crate::command::connect::{ClusterArgs, ClusterChoice};
+use crate::command::failure::Failure;
+use crate::local::certificate::CertificateDirectory;
+use crate::view::moment::utc;
+use crate::view::output::{note, print, print_lines};
+use crate::view::table::Table;
+use clap::Args;
+use dfs_client::Client;
+use dfs_client::report::CredentialReport;
+use dfs_core::wire::metadata::CredentialInfo;
+use dfs_transport::world::World;
+use std::path::{Path, PathBuf};
+
+const EXAMPLES: &str = "\
+Examples:
+  dfs-cli certs list
+  dfs-cli certs list --dir /etc/dfs
+
+Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys and grants of the cluster, each with who has made it. The key of an authority of your own is listed from its first use. If that authority is on this machine, its certificates are listed too.";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct ListArgs {
+    /// List only the certificates in this directory of an authority, without asking the cluster
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Print JSON (described in docs/JSON.md)
+    #[arg(long, conflicts_with = "dir")]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterChoice,
+}
+
+impl ListArgs {
+    pub async fn run(self, world: &World) -> Result<(), Failure> {
+        if let Some(dir) = &self.dir {
+            return list_directory(world, dir);
+        }
+        let client = ClusterArgs { choice: self.cluster.clone(), timeout: None }.looking_client(world);
+        let is_renewable = client.as_ref().is_ok_and(|client| client.joining().credentials().is_renewable());
+        let default = || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
+        let authority = own_authority(&self.cluster).or_else(default).filter(|_| !is_renewable && !self.json);
+        let Some(dir) = authority else { return self.list_cluster(&client?).await };
+        list_directory(world, &dir)?;
+        // The certificates are of use also while the cluster is down.
+        if let Ok(client) = client {
+            print("\n")?;
+            if let Err(failure) = self.list_cluster(&client).await {
+                note(format_args!("cannot list what the cluster accepts: {}", failure.message));
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_cluster(&self, client: &Client) -> Result<(), Failure> {
+        let listed = client.admin().credentials().await;
+        client.close().await;
+        let mut credentials = listed?;
+        // Keys come first, by host. The sort keeps the order of the others.
+        credentials.sort_by_cached_key(|info| {
+            let key = info.credential.held_key().map(|(_, it)| (it.host.clone(), it.node(), it.name.clone()));
+            (key.is_none(), key)
+        });
+        match self.json {
+            true => print_lines(credentials.iter().map(CredentialReport::from)),
+            false => print(credential_table(&credentials)),
+        }
+    }
+}
+
+pub(super) fn credential_table<'c>(credentials: impl IntoIterator<Item = &'c CredentialInfo>) -> Table<7> {
+    let mut table = Table::new(["OWNER", "HOST", "KEY", "STATE", "KIND", "MADE (UTC)", "MADE BY"]);
+    for info in credentials {
+        let CredentialReport { kind, owner, id, rights, state, maker, maker_key, host, .. } = info.into();
+        let kind = rights.map_or_else(|| kind.replace('_', " "), |rights| format!("{kind} of {rights}"));
+        let maker = match (maker, maker_key) {
+            (Some(name), Some(key)) => format!("{name} ({})", &key[..8]),
+            (Some(name), None) => name,
+            (None, _) => "maker unknown".to_owned(),
+        };
+        let made = info.made.map_or_else(|| "-".to_owned(), utc);
+        table.row([&owner, &host.as_deref().unwrap_or("-"), &id, &state, &kind, &made, &maker]);
+    }
+    table
+}
+
+fn list_directory(world: &World, dir: &Path) -> Result<(), Failure> {
+    let (mut table, now) = (Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]), world.wall_clock.now());
+    for certificate in &CertificateDirectory::new(dir).list()? {
+        table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
+    }
+    print(table)
+}

@@ -1,0 +1,66 @@
+//! The report about a credential.
+
+use super::timestamp::rfc3339;
+use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// Something that lets somebody in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct CredentialReport {
+    /// `user_key`, `node_key`, `host_key`, `issuer`, `invitation`, `access_key` or `grant`.
+    pub kind: &'static str,
+    /// Who gets in with it, such as `admin alice`, `storage-3` or `group staff`.
+    pub owner: String,
+    /// The id of the key, invitation or access key. For a grant, its directory.
+    pub id: String,
+    /// The rights of a grant, such as `list,read`.
+    pub rights: Option<String>,
+    /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked), `revoked` or `used` (an invitation).
+    pub state: &'static str,
+    /// The name of who has made it, or `recovery key`.
+    pub maker: Option<String>,
+    /// The id of the key that has made it.
+    pub maker_key: Option<String>,
+    /// When it was made or first used, as in RFC 3339.
+    pub made: Option<String>,
+    /// The host on which it was made.
+    pub host: Option<String>,
+}
+
+impl From<&CredentialInfo> for CredentialReport {
+    fn from(info: &CredentialInfo) -> CredentialReport {
+        let mut rights = None;
+        let (kind, owner, id) = match &info.credential {
+            Credential::UserKey(key, holder) => ("user_key", holder.to_string(), key.to_string()),
+            Credential::NodeKey(key, holder) => ("node_key", holder.to_string(), key.to_string()),
+            Credential::HostKey(key, holder) => ("host_key", holder.to_string(), key.to_string()),
+            Credential::Issuer { key, .. } => ("issuer", "the cluster".to_owned(), key.to_string()),
+            Credential::Invitation(invitation) => {
+                ("invitation", invitation.role.to_string(), invitation.key.to_string())
+            }
+            Credential::AccessKey(key) => ("access_key", format!("user {}", key.user), key.id.to_string()),
+            Credential::Grant(grant) => {
+                rights = Some(grant.rights.to_string());
+                ("grant", grant.principal.to_string(), grant.name.or_root().to_string())
+            }
+        };
+        let maker = match &info.maker {
+            Maker::Unknown => None,
+            Maker::RecoveryKey => Some("recovery key".to_owned()),
+            Maker::Key { name, .. } => Some(name.clone()),
+        };
+        let (maker_key, made) = (info.maker.key().map(|key| key.to_string()), info.made.map(rfc3339));
+        CredentialReport {
+            kind,
+            owner,
+            id,
+            rights,
+            state: info.state.word(),
+            maker,
+            maker_key,
+            made,
+            host: info.host.clone(),
+        }
+    }
+}

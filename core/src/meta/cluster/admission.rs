@@ -1,0 +1,195 @@
+//! Lists every key that the cluster accepts, and decides which keys it accepts after a recovery.
+//!
+//! A key is in one of three tables. The cluster renews those in `HOLDERS`. It only accepts those in `USED_KEYS`: they come from an
+//! authority outside, or from whoever knows an issuer, so they must not outlast a rotation. It refuses those in `WAITING_KEYS`.
+
+use super::revocation::is_revoked;
+use super::{event, host, origin, returned_lists};
+use crate::id::{KeyId, Role};
+use crate::limit::WAITING_KEYS_MAX;
+use crate::meta::record::RecoveryRecord;
+use crate::meta::state::{HOLDERS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{
+    AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin, Revoked,
+};
+use crate::refusal::Refusal;
+use crate::time::WallTime;
+use crate::wire::metadata::AdmissionWaits;
+use serde::{Deserialize, Serialize};
+
+/// A key with what its certificate says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PresentedKey {
+    /// The key.
+    pub key: KeyId,
+    /// The role and the name in the certificate.
+    pub holder: KeyHolder,
+    /// The authority itself has signed the certificate after this time. Absent if an issuer has signed it, whose word on that
+    /// counts for nothing, and if the request was forwarded.
+    pub signed_after: Option<WallTime>,
+}
+
+/// Records the first use of a key. Returns false if the key has to wait for admission.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordKeyUse {
+    /// The key.
+    pub presented: PresentedKey,
+}
+
+/// Like [`RecordKeyUse`], for a key that the recovery key has certified. The cluster renews its certificates from now on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordRootKey {
+    /// The key.
+    pub presented: PresentedKey,
+}
+
+/// What the leader does with the sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyVerdict {
+    /// The cluster lists the key, and accepts it.
+    Listed,
+    /// The cluster accepts the key once [`RecordKeyUse`] has listed it.
+    New,
+    /// The cluster refuses the key. [`RecordKeyUse`] lists it for an administrator.
+    Unknown,
+}
+
+/// Judges a key that is not revoked.
+///
+/// # Errors
+/// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or name.
+pub fn judge_key(view: &dyn StateReader, presented: &PresentedKey) -> Result<KeyVerdict, MetadataError> {
+    let PresentedKey { key, holder, .. } = presented;
+    if let Some(listed) = accepted_holder(view, *key)? {
+        let is_same = (listed.role, &listed.name) == (holder.role, &holder.name);
+        // Nodes with an authority outside may share a key.
+        let is_node = matches!(holder.role, Role::Metadata | Role::Storage) && listed.role == holder.role;
+        return if is_same || is_node { Ok(KeyVerdict::Listed) } else { Err(JoinRefusal::KeyInUse.into()) };
+    } else if !needs_admission(view, presented)? {
+        return Ok(KeyVerdict::New);
+    }
+    let has_room =
+        || Ok::<_, StateError>(WAITING_KEYS.range(..).keys(view, WAITING_KEYS_MAX)?.len() < WAITING_KEYS_MAX);
+    if WAITING_KEYS.contains(view, *key)? || !has_room()? {
+        return Err(Refusal::KeyNotAdmitted { key: *key }.into());
+    }
+    Ok(KeyVerdict::Unknown)
+}
+
+fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolder>, StateError> {
+    HOLDERS.get(view, key)?.map_or_else(|| USED_KEYS.get(view, key), |holder| Ok(Some(holder)))
+}
+
+/// Returns true if a recovery may have lost what the cluster knew about an unknown key.
+fn needs_admission(view: &dyn StateReader, presented: &PresentedKey) -> Result<bool, StateError> {
+    match presented.holder.role {
+        Role::Client | Role::Admin | Role::Gateway | Role::Joiner => {
+            Ok(RECOVERY.get(view, ())?.is_some_and(|recovery| presented.signed_after < Some(recovery.at)))
+        }
+        Role::Metadata | Role::Storage | Role::Host => Ok(false),
+    }
+}
+
+pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bool, MetadataError> {
+    let RecordKeyUse { presented: presented @ PresentedKey { key, holder, .. } } = command;
+    if is_ended(&tx.state, *key, holder)? {
+        return Err(Refusal::Revoked.into());
+    }
+    let verdict = judge_key(&tx.state, presented)?;
+    match verdict {
+        KeyVerdict::Listed => return Ok(true),
+        KeyVerdict::New => {
+            tx.delete(WAITING_KEYS, *key);
+            tx.put(USED_KEYS, *key, holder);
+        }
+        KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
+    }
+    origin::set(tx, CredentialId::Key(*key), Maker::Unknown, tx.request.received)?;
+    Ok(verdict == KeyVerdict::New)
+}
+
+pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Result<bool, MetadataError> {
+    let RecordRootKey { presented: presented @ PresentedKey { key, holder, .. } } = command;
+    if accepted_holder(&tx.state, *key)?.is_none() && needs_admission(&tx.state, presented)? {
+        return record_use(tx, &RecordKeyUse { presented: presented.clone() });
+    }
+    let is_new = !HOLDERS.contains(&tx.state, *key)?;
+    host::record_holder(tx, &host::RecordHolder { key: *key, holder: holder.clone() })?;
+    if is_new {
+        origin::set(tx, CredentialId::Key(*key), Maker::RecoveryKey, tx.request.received)?;
+        event::add(
+            tx,
+            tx.request.received,
+            Decision::Joined { holder: holder.clone(), key: *key, nodes: 0, invitation: None },
+        )?;
+    }
+    Ok(true)
+}
+
+pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> Result<bool, MetadataError> {
+    if accepted_holder(&tx.state, *key)?.is_some() {
+        let is_revoked = is_revoked(&tx.state, &Revoked::Key(*key))?;
+        return if is_revoked { Err(Refusal::KeyRevoked { key: *key }.into()) } else { Ok(false) };
+    }
+    let holder = match holder {
+        Some(KeyHolder { role, name, .. }) if Principal::is_name(name) => {
+            KeyHolder { role: *role, name: name.clone(), host: None }
+        }
+        Some(_) => return Err(Refusal::Malformed.into()),
+        None => tx.get(WAITING_KEYS, *key)?.ok_or(Refusal::NotFound)?,
+    };
+    if is_ended(&tx.state, *key, &holder)? {
+        return Err(Refusal::KeyRevoked { key: *key }.into());
+    }
+    accept(tx, *key, &holder)?;
+    origin::set_to_caller(tx, CredentialId::Key(*key))?;
+    let decision = Decision::KeyAdmitted { by: tx.request.user.clone(), key: *key, holder };
+    event::add(tx, tx.request.received, decision)?;
+    Ok(true)
+}
+
+/// Lists a key for which an operator vouches. A cluster that signs certificates renews that of a user from now on.
+fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<(), StateError> {
+    if matches!(holder.role, Role::Client | Role::Admin) && !super::issuer::issuers(&tx.state)?.is_empty() {
+        host::put_holder(tx, key, holder);
+    } else {
+        tx.delete(WAITING_KEYS, key);
+        tx.put(USED_KEYS, key, holder);
+    }
+    Ok(())
+}
+
+/// For a recovery: records the administrator that does not wait for the revocation lists.
+pub fn set_recovery_admin(tx: &mut Transaction<'_>, admin: &RecoveryAdmin) -> Result<(), StateError> {
+    let Some(recovery) = RECOVERY.get(&tx.state, ())? else { return Ok(()) };
+    let RecoveryAdmin { key, name, host } = admin;
+    if accepted_holder(&tx.state, *key)?.is_none() {
+        accept(tx, *key, &KeyHolder { role: Role::Admin, name: name.clone(), host: None })?;
+        let maker = if host.is_some() { Maker::RecoveryKey } else { Maker::Unknown };
+        origin::set(tx, CredentialId::Key(*key), maker, recovery.at)?;
+        host.iter().try_for_each(|host| origin::set_host(tx, *key, host))?;
+    }
+    tx.put(RECOVERY, (), &RecoveryRecord { admin: Some(*key), ..recovery });
+    Ok(())
+}
+
+/// Returns true if a key is revoked, or its user is removed.
+pub fn is_ended(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
+    let is_user = matches!(holder.role, Role::Client | Role::Admin);
+    Ok(is_revoked(view, &Revoked::Key(key))? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
+}
+
+/// Returns what the cluster waits for after a recovery.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn admission_waits(view: &dyn StateReader) -> Result<AdmissionWaits, StateError> {
+    let mut waits = AdmissionWaits { lists: returned_lists::awaited(view)?, keys: 0 };
+    if RECOVERY.contains(view, ())? {
+        for (key, holder) in WAITING_KEYS.range(..).rows(view, WAITING_KEYS_MAX)? {
+            waits.keys += u32::from(!is_ended(view, key, &holder)?);
+        }
+    }
+    Ok(waits)
+}

@@ -1,0 +1,89 @@
+//! Records which key has made each credential, and on which host. Nothing is recorded before [`Behaviour::CredentialOrigins`].
+
+use super::revocation::is_revoked;
+use crate::format::Behaviour;
+use crate::id::KeyId;
+use crate::limit::HOST_USER_KEYS_MAX;
+use crate::meta::record::OriginRecord;
+use crate::meta::state::{HOSTS, MADE_ON, ORIGINS, Transaction};
+use crate::meta::table::{MetadataError, StateError, StateReader};
+use crate::model::{CredentialId, JoinRefusal, Maker, Revoked, SetKeyHost};
+use crate::refusal::Refusal;
+use crate::time::WallTime;
+
+/// Records the maker of a credential. A key stays on its host.
+pub fn set(tx: &mut Transaction<'_>, id: CredentialId, maker: Maker, made: WallTime) -> Result<(), StateError> {
+    if tx.has(Behaviour::CredentialOrigins) {
+        let host = ORIGINS.get(&tx.state, id.clone())?.and_then(|earlier| earlier.host);
+        tx.put(ORIGINS, id, &OriginRecord { maker, made, time: tx.counters.time, host });
+    }
+    Ok(())
+}
+
+/// Records that the caller has made a credential. What an access key makes descends from the maker of that key.
+pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), StateError> {
+    if !tx.has(Behaviour::CredentialOrigins) {
+        return Ok(());
+    }
+    let maker = match tx.request.credential.clone() {
+        Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
+        Some(other) => ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default(),
+        None => Maker::Unknown,
+    };
+    set(tx, id, maker, tx.request.received)
+}
+
+/// Deletes the origin of a credential that is deleted.
+pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
+    if tx.has(Behaviour::CredentialOrigins) {
+        tx.delete(ORIGINS, id);
+    }
+}
+
+/// Returns true if the key that has made a credential is revoked, or its user is removed.
+pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
+    match ORIGINS.get(view, id)?.map(|origin| origin.maker) {
+        Some(Maker::Key { key, name }) => {
+            Ok(is_revoked(view, &Revoked::Key(key))? || is_revoked(view, &Revoked::User(name))?)
+        }
+        Some(Maker::Unknown | Maker::RecoveryKey) | None => Ok(false),
+    }
+}
+
+/// Records the host of the caller's key.
+pub fn set_own_host(tx: &mut Transaction<'_>, SetKeyHost { host }: &SetKeyHost) -> Result<(), MetadataError> {
+    let Some(CredentialId::Key(key)) = tx.request.credential else { return Err(Refusal::NotPermitted.into()) };
+    if !crate::location::Location::is_name(host) || !HOSTS.contains(&tx.state, host.clone())? {
+        return Err(JoinRefusal::UnknownHost.into());
+    } else if keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
+        return Err(Refusal::TooLarge.into());
+    }
+    Ok(set_host(tx, key, host)?)
+}
+
+/// Records the host of a user's key, unless it has one or is from before origins were recorded.
+pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), StateError> {
+    if let Some(origin) = ORIGINS.get(&tx.state, CredentialId::Key(key))?.filter(|origin| origin.host.is_none()) {
+        tx.put(ORIGINS, CredentialId::Key(key), &OriginRecord { host: Some(host.to_owned()), ..origin });
+        tx.put(MADE_ON, (host.to_owned(), key), &());
+    }
+    Ok(())
+}
+
+/// Forgets a host, whose name another one can get. Returns the keys of users that were made on it.
+pub fn forget_host(tx: &mut Transaction<'_>, host: &str) -> Result<Vec<KeyId>, StateError> {
+    let keys = keys_made_on(&tx.state, host)?;
+    for &key in &keys {
+        let origin = ORIGINS.referred(&tx.state, CredentialId::Key(key))?;
+        tx.put(ORIGINS, CredentialId::Key(key), &OriginRecord { host: None, ..origin });
+        tx.delete(MADE_ON, (host.to_owned(), key));
+    }
+    Ok(keys)
+}
+
+fn keys_made_on(view: &dyn StateReader, host: &str) -> Result<Vec<KeyId>, StateError> {
+    let row = |byte| (host.to_owned(), KeyId([byte; 16]));
+    // A recovery can add one key to a host that is full.
+    let rows = MADE_ON.range(row(0)..=row(u8::MAX)).keys(view, 2 * HOST_USER_KEYS_MAX)?;
+    Ok(rows.into_iter().map(|(_, key)| key).collect())
+}

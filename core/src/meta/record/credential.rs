@@ -1,0 +1,66 @@
+//! The records of where credentials come from, and of what the cluster waits for before it accepts them.
+
+use crate::id::{InodeId, KeyId, NodeId};
+use crate::meta::table::Key;
+use crate::model::{CredentialId, Maker, Principal};
+use crate::time::{ClusterTime, WallTime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Where a credential comes from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginRecord {
+    /// Who has made it.
+    pub maker: Maker,
+    /// When it was made, by the clock of the leader. The maker cannot choose this time.
+    pub made: WallTime,
+    /// The same in cluster time, which every recovery advances.
+    pub time: ClusterTime,
+    /// For the key of a user: the host on which it was made, while that is in the cluster.
+    pub host: Option<String>,
+}
+
+/// The latest recovery of the metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryRecord {
+    /// When it was made.
+    pub at: WallTime,
+    /// The key of the administrator that does not wait.
+    pub admin: Option<KeyId>,
+    /// The storage nodes that have not returned their revocation lists.
+    pub awaited: BTreeSet<NodeId>,
+}
+
+/// The lost keys of metadata nodes whose signatures on pages of the revocation list still count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedSigners {
+    /// The keys. They are revoked.
+    pub keys: BTreeSet<KeyId>,
+    /// The length of the revocation list with these keys.
+    pub listed: u64,
+    /// The storage nodes that have not saved that list with other signatures. The record ends with the last of them.
+    pub awaited: BTreeSet<NodeId>,
+}
+
+impl Key for CredentialId {
+    fn write(&self, key: &mut Vec<u8>) {
+        match self {
+            CredentialId::Key(id) => (0_u64, *id).write(key),
+            CredentialId::Issuer(id) => (1_u64, *id).write(key),
+            CredentialId::Invitation(id) => (2_u64, *id).write(key),
+            CredentialId::AccessKey(id) => (3_u64, id.as_str().to_owned()).write(key),
+            CredentialId::Grant(directory, principal) => (4_u64, *directory, principal.clone()).write(key),
+        }
+    }
+
+    fn read(key: &mut &[u8]) -> Option<CredentialId> {
+        match u64::read(key)? {
+            0 => KeyId::read(key).map(CredentialId::Key),
+            1 => KeyId::read(key).map(CredentialId::Issuer),
+            2 => KeyId::read(key).map(CredentialId::Invitation),
+            3 => String::read(key)?.try_into().ok().map(CredentialId::AccessKey),
+            4 => Some(CredentialId::Grant(InodeId::read(key)?, Principal::read(key)?)),
+            _ => None,
+        }
+    }
+}

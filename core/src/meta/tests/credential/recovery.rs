@@ -1,0 +1,151 @@
+//! What a recovered state accepts, and what it waits for.
+
+use super::super::recovery::recover;
+use super::*;
+use crate::meta::recovery::admit_administrator;
+
+/// The time of the recoveries, in seconds.
+const AT: u64 = 1_800_000_000;
+
+impl Machine {
+    fn list_report(&self, id: u64, saved: u64) -> RecordListReport {
+        RecordListReport {
+            node: NodeId(id),
+            incarnation: node(&self.state, NodeId(id)).unwrap().unwrap().incarnation,
+            saved,
+        }
+    }
+
+    fn report_list(&mut self, id: u64, saved: u64) {
+        self.apply(self.list_report(id, saved)).unwrap();
+    }
+
+    fn use_key(&mut self, presented: &PresentedKey) -> Result<bool, Refusal> {
+        self.apply(RecordKeyUse { presented: presented.clone() })
+    }
+}
+
+#[test]
+fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_given_up() {
+    let mut machine = founded();
+    machine.register(3, 3, 3).unwrap();
+    machine.register(4, 4, 4).unwrap();
+    let stale = machine.list_report(1, 0);
+    recover(&mut machine, AT);
+    let admin = RecoveryAdmin { key: key(7), name: "rescuer".into(), host: None };
+    machine.state.write(admit_administrator(&machine.state, &admin).unwrap());
+    let check = |machine: &Machine, id| query(check_lists_returned(&machine.state, Some(key(id))));
+    assert_eq!(query(judge_key(&machine.state, &presented(7, Role::Admin, "rescuer"))), Ok(KeyVerdict::Listed));
+    assert_eq!(check(&machine, 7), Ok(()));
+
+    assert_eq!(machine.apply(stale), Err(Refusal::StaleIncarnation), "it was for the earlier history");
+    assert_eq!(check(&machine, ROOT), Err(Refusal::RevocationsAwaited { first: NodeId(1), nodes: 4 }));
+    (1..=2).for_each(|node| machine.report_list(node, 0));
+    machine.once(SetNodeMode { node: NodeId(3), mode: NodeMode::Removed }).unwrap();
+    assert_eq!(admission_waits(&machine.state).unwrap().lists, [NodeId(4)]);
+    assert_eq!(machine.apply(SkipRevocationLists { nodes: vec![NodeId(9)] }), Err(Refusal::UnknownNode));
+    assert!(check(&machine, ROOT).is_err());
+    machine.apply(SkipRevocationLists { nodes: vec![NodeId(4)] }).unwrap();
+    assert_eq!(check(&machine, ROOT), Ok(()));
+}
+
+#[test]
+fn an_unknown_key_of_a_client_waits_for_an_administrator() {
+    let mut machine = founded();
+    recover(&mut machine, AT);
+    let unknown =
+        [presented(3, Role::Admin, "root"), presented(4, Role::Client, "alice"), presented(5, Role::Gateway, "1")];
+    for ghost in &unknown {
+        assert_eq!(machine.use_key(ghost), Ok(false));
+        assert_eq!(query(judge_key(&machine.state, ghost)), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
+    }
+    assert_eq!(
+        (admission_waits(&machine.state).unwrap().keys, machine.state_of(3)),
+        (3, Some(CredentialState::Waiting))
+    );
+    assert_eq!(machine.use_key(&presented(6, Role::Storage, "9")), Ok(true));
+
+    let admit = |machine: &mut Machine, id| machine.once_with(ROOT, AdmitKey { key: key(id), holder: None });
+    machine.revoke_with(ROOT, 3);
+    assert_eq!(
+        [3, 4, 4, 8].map(|id| admit(&mut machine, id)),
+        [Err(Refusal::NotFound), Ok(true), Ok(false), Err(Refusal::NotFound)]
+    );
+    assert_eq!(machine.use_key(&unknown[0]), Err(Refusal::Revoked));
+    assert_eq!(query(judge_key(&machine.state, &unknown[1])), Ok(KeyVerdict::Listed));
+    assert!(renewable_holder(&machine.state, key(4)).is_ok());
+    assert_eq!(admission_waits(&machine.state).unwrap().keys, 1);
+}
+
+#[test]
+fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery() {
+    let mut machine = founded();
+    recover(&mut machine, AT);
+    for (id, signed, is_accepted) in [(3, AT * 1000 - 1, false), (4, AT * 1000, true)] {
+        let signed = |id| PresentedKey { signed_after: Some(WallTime(signed)), ..presented(id, Role::Admin, "bob") };
+        assert_eq!(machine.apply(RecordRootKey { presented: signed(id) }), Ok(is_accepted));
+        assert_eq!(machine.use_key(&signed(id + 10)), Ok(is_accepted));
+    }
+}
+
+#[test]
+fn returned_revocations_end_access_keys_rights_and_users_again() {
+    let mut machine = founded();
+    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
+    let signers = [(ROOT, "revoked"), (2, "made"), (ROOT, "kept")].map(|(by, id)| machine.access_key_with(by, id));
+    machine.change_rights(ROOT, "list,read,write", "");
+    let mut restored = machine.clone();
+
+    machine.once(RevokeAccessKey { id: "revoked".parse().unwrap() }).unwrap();
+    machine.revoke_with(ROOT, 2);
+    machine.once(RemoveUser { name: "bob".into() }).unwrap();
+    machine.change_rights(ROOT, "", "read,write");
+    machine.once(MakeDirectory { path: path("lost"), attributes: START.into(), is_exclusive: false }).unwrap();
+    let (directory, principal) = (by_name("lost"), Principal::Group(EVERYONE.into()));
+    machine.grant("lost", principal.clone(), "all").unwrap();
+    machine.once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL }).unwrap();
+    let returned = RecordRevocations { entries: revocations(&machine.state, 0).unwrap() };
+
+    recover(&mut restored, AT);
+    let mut granted_again = restored.clone();
+    assert_eq!(restored.apply(returned.clone()), Ok(5));
+    assert_eq!(signers.map(|signer| restored.accepts(&signer)), [false, false, true]);
+    assert!(!USERS.contains(&restored.state, "bob".to_owned()).unwrap());
+    let rights = |machine: &Machine| {
+        Vec::from_iter(GRANTS.referred(&machine.state, InodeId::ROOT).unwrap().0.values().map(Rights::to_string))
+    };
+    assert_eq!(rights(&restored), ["list"]);
+
+    granted_again.change_rights(ROOT, "all", "");
+    granted_again.apply(returned).unwrap();
+    assert_eq!(rights(&granted_again), ["list,read,write,manage"]);
+}
+
+#[test]
+fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all_nodes_have_others() {
+    let mut machine = founded();
+    for id in [14, 34] {
+        let holder = KeyHolder { role: Role::Metadata, name: "1".into(), host: Some("oak".into()) };
+        let presented = PresentedKey { key: key(id), holder, signed_after: None };
+        machine.apply(RecordRootKey { presented }).unwrap();
+    }
+    assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [CredentialState::Revoked, CredentialState::Valid]);
+    machine.report_list(1, 1);
+    machine.report_list(2, 0);
+    assert!(is_replaced_signer(&machine.state, key(14)).unwrap(), "node 2 has an older list");
+    machine.report_list(2, 1);
+    assert!(!is_replaced_signer(&machine.state, key(14)).unwrap());
+}
+
+#[test]
+fn credentials_from_level_1_have_no_maker_and_a_key_that_was_replaced_then_is_shown() {
+    let mut machine = Machine::at_level(FormatLevel::FIRST, 0);
+    for id in [14, 34] {
+        let holder = KeyHolder { role: Role::Metadata, name: "1".into(), host: Some("oak".into()) };
+        machine.apply(RecordHolder { key: key(id), holder }).unwrap();
+    }
+    machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
+    let listed = Vec::from_iter(machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)));
+    assert_eq!(listed, [CredentialState::Replaced, CredentialState::Valid].map(|state| (state, Maker::Unknown, None)));
+}

@@ -1,0 +1,176 @@
+//! Tests that nobody gets in, or stays in, with a key that the operator has ended or cannot see.
+
+use super::Site;
+use crate::cluster::{CommandResult, wait_until};
+use serde_json::Value;
+use std::fs;
+
+impl Site {
+    /// Runs a command with the client file `NAME.toml`.
+    fn as_user(&self, name: &str, line: &str) -> CommandResult {
+        self.admin(&format!("{line} --cluster {name}.toml"))
+    }
+
+    /// Lets an administrator join whom the client file `by` has invited, or else the first one.
+    fn add_admin(&self, name: &str, by: Option<&str>) {
+        let invite = format!("invite admin {name}");
+        let invitation = by.map_or_else(|| self.admin(&invite), |by| self.as_user(by, &invite)).succeeds().stdout;
+        self.admin(&format!("join {invitation} --client-file {name}.toml")).succeeds();
+    }
+
+    /// Creates an access key for `alice`, and returns its id.
+    fn access_key(&self, by: &str) -> String {
+        let created = self.as_user(by, "s3 key create --user alice --json").succeeds().stdout;
+        serde_json::from_str::<Value>(&created).unwrap()["access_key_id"].as_str().unwrap().to_owned()
+    }
+
+    /// Returns the lines of `certs list --json`.
+    fn credentials(&self, by: &str) -> Vec<Value> {
+        let listed = self.as_user(by, "certs list --json").succeeds().stdout;
+        listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Waits until the storage node in the directory `disk` has saved a revocation list with this text.
+    fn until_saved(&self, disk: &str, text: &str) {
+        let has_text = |list: Vec<u8>| list.windows(text.len()).any(|part| part == text.as_bytes());
+        wait_until("the list is saved", || fs::read(self.path(disk).join("revocations")).is_ok_and(has_text));
+    }
+
+    /// Loses the metadata of machine 1, and recovers the backup `saved`. The new administrator has the client file `rescuer.toml`.
+    fn recover(&self) {
+        self.stop(1);
+        fs::remove_dir_all(self.path("m1/metadata-1")).unwrap();
+        self.run(1, "meta recover --from saved --recovery-key recovery.key --client-file rescuer.toml").succeeds();
+    }
+}
+
+/// Tests promise 168 (`docs/PROMISES.md`).
+#[test]
+fn what_a_stolen_key_has_made_is_listed_and_ends() {
+    let site = Site::founded("a1");
+    site.admin("users add alice").succeeds();
+    site.add_admin("carol", None);
+    site.add_admin("ghost", Some("carol"));
+    let (direct, indirect) = (site.access_key("carol"), site.access_key("ghost"));
+    let open = site.as_user("carol", "invite admin later").succeeds().stdout;
+    site.as_user("ghost", "grant home --group everyone --allow read").succeeds();
+    let has_key = |id: &str| site.admin("s3 key list").succeeds().stdout.contains(id);
+
+    assert!(site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct) && has_key(&direct));
+    let told = site.admin("certs revoke carol.toml").succeeds().stderr;
+    for line in
+        [format!("has ended: access key {direct}"), format!("stays: access key {indirect}"), "of admin ghost".into()]
+    {
+        assert!(told.contains(&line), "{line}: {told}");
+    }
+    assert!(!has_key(&direct) && has_key(&indirect));
+    site.admin(&format!("join {open} --client-file later.toml")).fails(11, "revoked");
+    site.as_user("ghost", "ls").succeeds();
+
+    site.admin("certs revoke carol.toml --made-since 2999-01-01").fails(2, "in the future");
+    site.admin("certs revoke carol.toml --made-since 1h").succeeds();
+    site.as_user("ghost", "ls").fails(11, "revoked");
+    assert!(!has_key(&indirect) && !site.admin("grants home").succeeds().stdout.contains("everyone"));
+}
+
+/// Tests promises 120 and 167.
+#[test]
+fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
+    let site = Site::founded("a1");
+    site.join(2, &site.invite("storage"), "--data a2").succeeds();
+    site.start(2);
+    site.until_whole(1, 2);
+    site.admin("users add alice").succeeds();
+    site.add_admin("mallory", None);
+    site.add_admin("carol", None);
+    let revoked = site.access_key("carol");
+    site.admin("grant home --group everyone --allow read").succeeds();
+    site.admin("meta backup saved").succeeds();
+    site.stop(2);
+
+    site.add_admin("ghost", Some("mallory"));
+    site.admin(&format!("s3 key revoke {revoked}")).succeeds();
+    site.admin("revoke home --group everyone").succeeds();
+    site.admin("users remove mallory --yes --force").succeeds();
+    site.until_saved("a1", "mallory");
+    site.recover();
+    site.start(1);
+    site.until_reachable(1);
+    let waits_for_one = || site.as_user("rescuer", "certs admit").stderr.contains("lists of storage-2\n");
+    wait_until("only the second node is missing", waits_for_one);
+    wait_until("others wait", || site.as_user("carol", "ls --timeout 2s").stderr.contains("missing: storage-2"));
+    assert!(site.as_user("rescuer", "status --json").stdout.contains("revocations_awaited"));
+    site.as_user("rescuer", "certs admit --without storage-2").succeeds();
+
+    site.as_user("mallory", "s3 key create --user alice").fails(11, "revoked");
+    assert!(!site.as_user("carol", "s3 key list").succeeds().stdout.contains(&revoked));
+    assert!(!site.admin("grants home").succeeds().stdout.contains("everyone"));
+    for line in ["ls", "events", "invite admin ghost2"] {
+        site.as_user("ghost", line).fails(11, "certs admit");
+    }
+    assert!(site.admin("certs admit").succeeds().stdout.contains("admin ghost"));
+    assert!(site.problems().contains(&"keys_waiting".to_owned()));
+    site.admin("certs admit ghost.toml").succeeds();
+    site.as_user("ghost", "ls").succeeds();
+}
+
+/// Tests promise 168.
+#[test]
+fn the_key_that_init_has_made_ends_with_its_machine() {
+    let site = Site::founded("a1");
+    site.join(2, &site.invite("metadata"), "--data a2").succeeds();
+    site.start(2);
+    site.until_whole(2, 2);
+    site.admin("users add alice").succeeds();
+    fs::copy(site.path("home/.config/dfs/client.toml"), site.path("stolen.toml")).unwrap();
+    site.run(1, &format!("join {} --client-file alice.toml", site.invite("user alice"))).succeeds();
+    let made = site.access_key("stolen");
+    site.admin("settings set replication=1").succeeds();
+    wait_until("the member is removed", || site.admin("meta remove metadata-1").code == 0);
+    site.stop(1);
+    site.admin(&format!("certs admin bob --metadata {}:7001 --client-file bob.toml", site.address(2))).succeeds();
+    let state = || site.as_user("bob", "nodes storage-1 --json").stdout;
+    wait_until("the node is dead", || state().contains(r#""state": "dead""#));
+
+    site.admin("nodes remove --host m1").fails(6, "certs admin");
+    let told = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
+    for owner in ["of admin admin", "of client alice", &made] {
+        assert!(told.lines().any(|line| line.contains("has ended") && line.contains(owner)), "{owner}: {told}");
+    }
+    site.admin("ls").fails(11, "revoked");
+    assert!(!site.as_user("bob", "s3 key list").succeeds().stdout.contains(&made));
+    site.as_user("bob", "certs rotate").succeeds();
+}
+
+/// Tests promises 162 and 167. The system disk is lost with the metadata, so the pages of the storage node have the old signature.
+#[test]
+fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_signed_return() {
+    let site = Site::founded("a1");
+    site.until_whole(1, 1);
+    site.add_admin("mallory", None);
+    site.admin("meta backup saved").succeeds();
+    site.admin("users remove mallory --yes --force").succeeds();
+    site.until_saved("a1", "mallory");
+    for kind in ["key", "pem"] {
+        fs::rename(site.path(&format!("m1/metadata-1.{kind}")), site.path(&format!("lost.{kind}"))).unwrap();
+    }
+    let thief = format!(
+        "addresses = ['{}:7001']\nca = 'm1/ca.pem'\ncertificate = 'lost.pem'\nkey = 'lost.key'",
+        site.address(1)
+    );
+    fs::write(site.path("thief.toml"), thief).unwrap();
+    site.recover();
+
+    // The storage node returns its list only after the old key is revoked.
+    fs::rename(site.path("a1"), site.path("unmounted")).unwrap();
+    site.start(1);
+    site.until_reachable(1);
+    let is_revoked = |it: &Value| it["owner"] == "metadata-1" && it["state"] == "revoked";
+    wait_until("the old key is revoked", || site.credentials("rescuer").iter().any(is_revoked));
+    site.stop(1);
+    fs::rename(site.path("unmounted"), site.path("a1")).unwrap();
+    site.start(1);
+    site.until_whole(1, 1);
+    site.as_user("mallory", "ls").fails(11, "revoked");
+    site.as_user("thief", "users list").fails(11, "revoked");
+}

@@ -1,6 +1,8 @@
 //! Tests that the documents about setting up and upgrading a cluster are right.
 
-use crate::cluster::{Cluster, CommandResult, build, bytes, executable, this_build, wait_until};
+mod previous_build;
+
+use crate::cluster::{Cluster, CommandResult, build, executable, this_build, wait_until};
 
 #[test]
 fn nodes_and_clients_run_with_the_example_settings() {
@@ -35,38 +37,6 @@ fn nodes_and_clients_run_with_the_example_settings() {
         .unwrap();
     cluster.put("a", b"content");
     assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
-}
-
-/// Tests promise A101 (`docs/PROMISES.md`). After each step, clients of both builds write and read.
-#[test]
-#[ignore = "needs another build; run scripts/upgrade"]
-fn a_cluster_is_upgraded_node_by_node_and_goes_back() {
-    let previous = &*std::env::var("PREVIOUS_BUILD").expect("the path of another build");
-    let cluster = Cluster::empty();
-    let (scratch, directory) = (cluster.scratch(), cluster.path());
-    let run = |program: &str, arguments: &[&str]| {
-        let mut command = build(program);
-        let option = if arguments[0] == "cluster" { "--dir" } else { "--cluster" };
-        command.args(arguments).arg(option).arg(&directory).current_dir(scratch.path());
-        CommandResult::run(command).succeeds();
-    };
-    run(previous, &["cluster", "up", "-d"]);
-    let nodes = ["metadata-1", "metadata-2", "metadata-3", "storage-1", "storage-2", "storage-3"];
-    let back = nodes.into_iter().rev().map(|node| (previous, node));
-    let mut files = 0;
-    for (program, node) in nodes.into_iter().map(|node| (this_build(), node)).chain(back) {
-        for (writer, reader) in [(previous, this_build()), (this_build(), previous)] {
-            std::fs::write(scratch.path().join("source"), bytes(100_000, files)).unwrap();
-            run(writer, &["upload", "-f", "source", "-n", &files.to_string(), "--chunk-size", "64KiB"]);
-            run(reader, &["download", "-n", &files.to_string(), "--verify-only"]);
-            run(reader, &["status"]);
-            files += 1;
-        }
-        run(program, &["cluster", "restart", node]);
-        let running = std::fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
-        assert_eq!(running.unwrap(), std::fs::canonicalize(program).unwrap());
-    }
-    assert!((0..files).all(|file| cluster.get(&file.to_string()) == bytes(100_000, file)));
 }
 
 /// Tests promise A101 (`docs/PROMISES.md`). The next release is this one with one more format level.

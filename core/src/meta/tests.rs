@@ -37,6 +37,7 @@ mod overlay;
 mod proof;
 mod purge;
 mod quota;
+mod rare_case;
 mod receipts;
 mod reclaim;
 mod recovery;

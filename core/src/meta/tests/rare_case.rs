@@ -1,0 +1,115 @@
+//! Branches of `apply` that usual requests do not take. The logs of a release need them too.
+
+use super::access::user;
+use super::joining::{enrolment, invite};
+use super::quota::{bytes, files};
+use super::*;
+use crate::id::{KeyId, Role, SessionId};
+use crate::limit::UPLOAD_EXPIRY_MIN_MS;
+use crate::model::{InvitedRole, KeyHolder};
+
+#[test]
+fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
+    let mut machine = Machine::checked();
+    machine.upload("a", 1);
+    for (before, after) in [(0o6755, 0o755), (0o6745, 0o2745)] {
+        machine.set_attributes("a", AttributeChange { mode: Some(before.into()), ..Default::default() });
+        machine.set_attributes("a", AttributeChange { clears_set_id: true, ..Default::default() });
+        assert_eq!(machine.stat("a").unwrap().attributes.mode, Some(after.into()));
+    }
+    let fifo = FileAttributes { file_type: FileType::Fifo, ..START.into() };
+    let replaced = machine.send(Commit::whole(CommitTarget::Path(path("a"), fifo.into()), Expect::Any, 0));
+    assert_eq!(replaced.unwrap().attributes.mode, None);
+}
+
+#[test]
+fn an_upload_gets_no_credit_for_a_file_that_stays_or_has_left_the_quota() {
+    let mut machine = Machine::checked();
+    let home = Home { directory: name("d"), quota: bytes(150) };
+    machine.once(AddUser { name: "alice".to_owned(), home: Some(home) }).unwrap();
+    let file = machine.store("d/a", 100).unwrap();
+    let upload = |nonce, target| CreateBlob { target, size_hint: Some(100), ..create_request(nonce, "d/a") };
+    machine.link(file.inode, "d/b").unwrap();
+    let linked = machine.create(upload(1, UploadTarget::Replace(path("d/a"))), &[1, 2, 3]);
+    assert!(matches!(linked, Err(Refusal::QuotaExceeded(_))), "{linked:?}");
+    machine.remove("d/a");
+    machine.remove("d/b");
+    machine.store("d/c", 100).unwrap();
+    let deleted = machine.create(upload(2, UploadTarget::Inode(file.inode)), &[1, 2, 3]);
+    assert!(matches!(deleted, Err(Refusal::QuotaExceeded(_))), "{deleted:?}");
+}
+
+#[test]
+fn a_replaced_key_of_a_metadata_node_and_the_key_of_a_removed_node_do_not_join_again() {
+    let mut machine = Machine::with_nodes(3);
+    invite(&mut machine, 1, InvitedRole::Metadata, 1);
+    let command = enrolment(1, 10, &[(Role::Metadata, 11), (Role::Storage, 12)]);
+    let holders = machine.apply(command.clone()).unwrap().holders;
+    machine.register(4, 4, 4).unwrap();
+    machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
+    assert_eq!(machine.apply(command.clone()), Err(Refusal::NodeRemoved));
+    machine.apply(RecordHolder { key: KeyId([13; 16]), holder: KeyHolder::clone(&holders[1]) }).unwrap();
+    assert_eq!(machine.apply(command), Err(Refusal::Revoked));
+}
+
+#[test]
+fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
+    let mut machine = Machine::checked();
+    let inode = machine.upload("a", 1).inode;
+    machine.grant("/", user("alice"), "read").unwrap();
+    let sessions = [ADMIN, "alice", "bob"].map(|name| {
+        machine.user = name;
+        let session = machine.once(OpenSession { label: String::new() }).unwrap();
+        let claimed = machine.apply(SetClaim { session, inode, number: 1, locks: Some(Vec::new()) });
+        assert_eq!(claimed.is_ok(), name != "bob");
+        session
+    });
+    machine.user = ADMIN;
+    let claims = sessions.into_iter().chain([SessionId(99)]).map(|session| (session, inode)).collect();
+    machine.apply(TakeClaims { claims }).unwrap();
+    assert_eq!((machine.rows_of(CLAIMED_BY.number()), machine.rows_of(LOST_CLAIMS.number())), (2, 0));
+}
+
+#[test]
+fn a_user_learns_no_name_from_a_change_by_id_and_cannot_limit_what_is_missing() {
+    let mut machine = Machine::checked();
+    machine.make_directory(1, "d").unwrap();
+    let [directory, file] = [machine.make_directory(2, "d/e").unwrap().inode, machine.upload("d/a", 1).inode];
+    machine.grant("d", user("alice"), "write").unwrap();
+    machine.user = "alice";
+    for inode in [directory, file] {
+        let set =
+            SetAttributes { target: FileTarget::Inode(inode), change: AttributeChange::default(), extended: None };
+        let shown = match machine.once(set).unwrap() {
+            ListEntry::File(file) => file.name,
+            ListEntry::Directory(directory) => directory.name,
+        };
+        assert_eq!(shown, FileName::of_nameless(inode));
+    }
+    assert!(machine.once(SetQuota { target: FileTarget::Inode(InodeId(999)), change: files(1).into() }).is_err());
+}
+
+#[test]
+fn an_idle_upload_through_a_gateway_expires_early() {
+    let mut machine = Machine::checked();
+    machine.upload("file", 1);
+    let bucket = |name: &str| CreateBucket {
+        name: name.parse().unwrap(),
+        owner: None,
+        adopts: false,
+        has_locking: false,
+        acl: [].into(),
+    };
+    assert_eq!(machine.once(bucket("file")), Err(BucketRefusal::NameTaken.into()));
+    let id = machine.once(bucket("pics")).unwrap().directory;
+    machine.grant("pics", Principal::Group(ANONYMOUS.to_owned()), "write").unwrap();
+    machine.signer = Some(Signer::Anonymous);
+    let target = UploadTarget::Replace(ObjectKey::new(id, "a").unwrap().path());
+    machine.create(CreateBlob { target, ..create_request(1, "a") }, &[1, 2, 3]).unwrap();
+    machine.signer = None;
+    for (pause, open) in [(UPLOAD_EXPIRY_MIN_MS - 1, 1), (1, 0)] {
+        machine.wait(pause);
+        machine.apply(ReclaimSpace { expired_uploads: vec![UploadNonce(1)], ..ReclaimSpace::default() }).unwrap();
+        assert_eq!(machine.totals()[2], open);
+    }
+}

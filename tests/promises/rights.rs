@@ -142,3 +142,23 @@ async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {
         assert!(client.get(to).await.unwrap() == content && copy.attributes == edited.attributes);
     }
 }
+
+/// Tests promise 143.
+#[test]
+fn the_event_of_a_change_survives_the_leader_that_has_made_it() {
+    let cluster = Cluster::start(3, 1);
+    cluster.run(&["mkdir", "d"]).succeeds();
+    for (line, event) in [
+        ("grant d --group team --allow read", "local has changed the rights of group team on d"),
+        ("quota d --files 7", "local has changed the quota of d"),
+    ] {
+        let leader = cluster.leader();
+        let process = cluster.process(&leader);
+        cluster.run(&Vec::from_iter(line.split(' '))).succeeds();
+        rustix::process::kill_process(process, rustix::process::Signal::KILL).unwrap();
+        let events = cluster.run(&["events"]).succeeds().stdout;
+        let events = events.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(events.matches(event).count(), 1, "{events}");
+        cluster.launcher(&["restart", &leader]).succeeds();
+    }
+}

@@ -188,6 +188,15 @@ impl NamespaceArguments {
             // This is how a gateway learns the time, so it is nothing for the audit log.
             return drop(inbound.exchange.refuse(refusal).await);
         }
+        // In a build without optimisation, each match needs much of the stack. So the largest one has returned before the others run.
+        if let Some(inbound) = self.serve_common(inbound, client).await {
+            Box::pin(self.serve_keepers(inbound, client)).await;
+        }
+    }
+
+    /// Serves a request about files, users or nodes. Returns any other request.
+    async fn serve_common(&self, inbound: InboundRequest, client: &Caller) -> Option<InboundRequest> {
+        let raft = &self.raft;
         match inbound.method {
             CreateBlob::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
             AllocateGroup::METHOD => {
@@ -357,8 +366,9 @@ impl NamespaceArguments {
             Once::<RaiseLevel>::METHOD => respond(inbound, |request, _| self.raise_level(request, client)).await,
             Once::<SetNote>::METHOD => self.write::<SetNote>(inbound, client).await,
             ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
-            _ => Box::pin(self.serve_keepers(inbound, client)).await,
+            _ => return Some(inbound),
         }
+        None
     }
 
     /// Serves a request that is written to the Raft log as it is.

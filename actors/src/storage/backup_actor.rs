@@ -149,6 +149,8 @@ impl BackupArguments {
         self.on_disk(move |disk| {
             make_room(&store, disk, 0)?;
             disk.create_directory(DIRECTORY)?;
+            // Otherwise a power failure could remove the directory with all backups.
+            disk.sync_directory("")?;
             disk.open(UNFINISHED, true)?.set_length(0)
         })
         .await?;

@@ -117,6 +117,15 @@ impl Operation {
         if !is_allowed {
             return Err(self.unsupported(name));
         }
+        // s3s takes an empty condition for none, and ends a number at the first other character.
+        let is_unreadable = match name {
+            "if-match" | "if-none-match" => value.trim_ascii().is_empty(),
+            "x-amz-if-match-size" => value.is_empty() || !value.iter().all(u8::is_ascii_digit),
+            _ => false,
+        };
+        if is_unreadable && matches!(self.effect, Effect::Changes { .. }) {
+            return Err(s3_error!(InvalidArgument, "the value of {name} is not valid"));
+        }
         if name == "x-amz-storage-class" && !value.is_empty() && value != StorageClass::STANDARD.as_bytes() {
             return Err(s3_error!(InvalidStorageClass, "the only storage class is STANDARD"));
         }

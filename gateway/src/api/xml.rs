@@ -12,6 +12,19 @@ use std::fmt::Display;
 
 /// The only attribute with a meaning. It says which kind of grantee an ACL names.
 const TYPE_ATTRIBUTE: &str = "xsi:type";
+/// The elements that have a number. s3s ends one at the first other character, so `1,000` days would be one day.
+const NUMBERS: &[&str] = &[
+    "Days",
+    "DaysAfterInitiation",
+    "MaxAgeSeconds",
+    "NewerNoncurrentVersions",
+    "NoncurrentDays",
+    "ObjectSizeGreaterThan",
+    "ObjectSizeLessThan",
+    "PartNumber",
+    "Size",
+    "Years",
+];
 
 /// An element that an operation understands. It has either text or other elements.
 #[derive(Debug)]
@@ -42,7 +55,7 @@ impl XmlDocument {
         loop {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) | Event::Empty(start) => writer.begin(&start)?,
-                Event::End(_) => writer.end(),
+                Event::End(_) => writer.end()?,
                 Event::Text(text) => writer.add_text(&text.xml10_content().map_err(malformed)?)?,
                 Event::CData(text) => writer.add_text(&text.xml10_content().map_err(malformed)?)?,
                 Event::GeneralRef(reference) => writer.add_text(&resolve(&reference)?)?,
@@ -95,8 +108,16 @@ impl DocumentWriter {
     }
 
     /// The reader has checked that this is the end of the innermost element.
-    fn end(&mut self) {
-        self.written.extend(self.open.pop().into_iter().flat_map(|element| ["</", element.name, ">"]));
+    fn end(&mut self) -> S3Result<()> {
+        let Some(Element { name, .. }) = self.open.pop() else { return Ok(()) };
+        if NUMBERS.contains(name) {
+            let text = self.written.rsplit_once('<').and_then(|(_, last)| last.split_once('>'));
+            if text.is_none_or(|(_, text)| text.parse::<i64>().is_err()) {
+                return Err(malformed(format_args!("{name} must be a whole number, without a unit")));
+            }
+        }
+        self.written.extend(["</", name, ">"]);
+        Ok(())
     }
 
     fn add_text(&mut self, text: &str) -> S3Result<()> {
@@ -138,7 +159,7 @@ mod tests {
     use super::*;
     use s3s::S3ErrorCode;
 
-    const RULE: &Element = &element!(Rule [Filter [Prefix] Grantee [ID]]);
+    const RULE: &Element = &element!(Rule [Filter [Prefix] Grantee [ID] Days]);
 
     fn read(source: &str) -> Result<String, S3ErrorCode> {
         XmlDocument::read(source.as_bytes(), RULE).map(|document| document.0).map_err(|error| error.code().clone())
@@ -158,6 +179,15 @@ mod tests {
         }
         let grantee = read("<Rule><Grantee xmlns:xsi='urn:any' xsi:type='Group'/></Rule>");
         assert_eq!(grantee.as_deref(), Ok(r#"<Rule><Grantee xsi:type="Group"></Grantee></Rule>"#));
+    }
+
+    #[test]
+    fn a_number_is_read_whole_or_refused() {
+        let days = |text| read(&format!("<Rule><Days>{text}</Days></Rule>"));
+        assert_eq!(days("1<![CDATA[0]]>").as_deref(), Ok("<Rule><Days>10</Days></Rule>"));
+        for text in ["1,000", "1e3", "1 year", "1.5", "1>2", ""] {
+            assert_eq!(days(text), Err(S3ErrorCode::MalformedXML), "{text}");
+        }
     }
 
     #[test]

@@ -24,6 +24,9 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
     ] {
         request.send().fails(501, "NotImplemented");
     }
+    for request in [s3.put(object).header("if-match", ""), s3.delete(object).header("x-amz-if-match-size", "8x")] {
+        request.send().fails(400, "InvalidArgument");
+    }
     assert_eq!(s3.get(&format!("{object}?v=2&1700000000")).send().succeeds().text(), "precious");
     s3.head(&format!("/{empty}")).send().succeeds();
     s3.head("/never-made").send().fails(404, "");

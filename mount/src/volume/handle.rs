@@ -124,10 +124,11 @@ impl Volume {
         flags: i32,
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
-        let name = EntryName::new(parent.id, name);
+        let (is_key, name) = (name.to_str().is_some(), EntryName::new(parent.id, name));
         let (is_exclusive, is_readable) = (flags & O_EXCL != 0, flags & O_ACCMODE != O_WRONLY);
         let (path, is_sealed) = (name.path()?, parent.state.lock().is_sealed);
-        if is_sealed && attributes.file_type != FileType::Regular {
+        // A bucket with versioning has only regular files, and their names are UTF-8.
+        if is_sealed && !(is_key && attributes.file_type == FileType::Regular) {
             return Err(Errno::PERM);
         }
         let life = if is_sealed {

@@ -31,7 +31,8 @@ fn each_file_that_a_program_writes_is_one_version() {
         : > shell
         echo copied > $LOCAL/small; chmod 600 $LOCAL/small; cp -p $LOCAL/small copy; is 600 stat -c %a copy
         mkdir sub; mv copy sub/moved
-        exec 3> gone; echo never >&3; rm gone; exec 3>&-; [[ ! -e gone ]]"#,
+        exec 3> gone; echo never >&3; rm gone; exec 3>&-; [[ ! -e gone ]]
+        fails 'not permitted' bash -c 'echo lost > "$0"' $'caf\xe9'"#,
     );
     assert_eq!(versions(&s3, &mounted, "shell"), [&b""[..], b"two\nthree\n", b"one\n"]);
     assert_eq!(versions(&s3, &mounted, "sub/moved"), [b"copied\n"]);

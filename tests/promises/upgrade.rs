@@ -72,7 +72,9 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(cluster.run(&["meta", "backup", backup.to_str().unwrap()]).succeeds().stderr.contains("was not checked"));
 
     for node in ["storage-1", "metadata-1"] {
-        wait_until("the node has stored the level", || cluster.data(node).join("FORMAT").exists());
+        wait_until("the node has stored the level", || {
+            std::fs::read_to_string(cluster.data(node).join("FORMAT")).is_ok_and(|text| text.starts_with("level 3 "))
+        });
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
         command.args(["node", node.trim_end_matches("-1"), "--config"]).arg(cluster.settings_file(node));

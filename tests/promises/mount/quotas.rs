@@ -26,8 +26,8 @@ fn a_quota_shows_in_df_and_refuses_writes_and_links_across_it() {
 fn a_write_fails_itself_if_it_exceeds_a_quota() {
     needs!();
     Mounted::shared().run(
-        r#"mkdir q; echo precious >q/conf; : >q/log; exec 3>>q/log; full='Disk quota exceeded'
-        $DFS quota $PREFIX/q --bytes 16 --files 2 >/dev/null
+        r#"mkdir q; $DFS quota $PREFIX/q --bytes 16 --files 2 >/dev/null
+        echo precious >q/conf; : >q/log; exec 3>>q/log; full='Disk quota exceeded'
         fails "$full" bash -c 'echo too long a line >>q/conf'; fails "$full" bash -c ': >q/new'
         echo 123 >&3; fails "$full" eval 'echo 4567 >&3'; echo 45 >&3; is $'123\n45' $DFS cat $PREFIX/q/log
         fails "$full" bash -c 'echo a much longer line >q/conf'

@@ -86,7 +86,10 @@ async fn route(method: &str, target: &str, headers: &[&str]) -> Option<&'static 
     service.set_auth(SimpleAuth::new());
     service.set_access(chosen.clone());
     let request = http::Request::builder().method(method).uri(target);
-    let request = headers.iter().fold(request, |request, name| request.header(*name, ""));
+    let is_condition =
+        |name: &str| ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
+    let request =
+        headers.iter().fold(request, |request, name| request.header(*name, if is_condition(name) { "1" } else { "" }));
     let response = service.build().call(request.body(s3s::Body::empty()).unwrap()).await.unwrap();
     let operation = *chosen.0.lock();
     assert!(operation.is_some() || response.status() == 501, "{method} {target}: {}", response.status());
@@ -109,8 +112,10 @@ impl ModelOperation {
         match (member.place, operation.payload()) {
             (Place::Xml, Payload::Xml(root)) => {
                 let path = || member.name.split('/');
-                let tags = path().map(|name| format!("<{name}>")).chain(path().rev().map(|name| format!("</{name}>")));
-                XmlDocument::read(tags.collect::<String>().as_bytes(), root).is_ok()
+                let start: String = path().map(|name| format!("<{name}>")).collect();
+                let end: String = path().rev().map(|name| format!("</{name}>")).collect();
+                // A number cannot be empty.
+                ["", "1"].iter().any(|text| XmlDocument::read(format!("{start}{text}{end}").as_bytes(), root).is_ok())
             }
             (Place::Xml, Payload::Nothing | Payload::Object | Payload::Form | Payload::Json) => false,
             (Place::Header | Place::Querystring, _) => {

@@ -120,7 +120,7 @@ impl MixedCluster {
             format!("grant top{round} --user user{round} --allow all"),
             format!("quota top{round} --files 100"),
             format!("s3 key create --user user{round}"),
-            format!("replication versioned --copies {}", 2 + round % 2),
+            format!("replication plain --copies {}", 2 + round % 2),
             format!("copy plain/0-0 top{round}/copy"),
             format!("delete top{round}/copy"),
             format!("purge top{round}/copy --yes"),
@@ -176,6 +176,7 @@ fn a_cluster_in_use_is_upgraded_node_by_node_goes_back_goes_forward_and_is_final
     }
     mixed.run(this_build(), "upgrade finalize --backup backup");
     assert_eq!(mixed.cluster.json(&["upgrade", "status"])["level"], FormatLevel::NEWEST.0);
+    mixed.run(this_build(), "replication versioned --copies 2");
 
     // The doors of the previous build keep working.
     let rounds = steps.len() + 4;

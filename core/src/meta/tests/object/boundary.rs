@@ -112,7 +112,7 @@ fn a_key_must_be_of_the_right_kind_and_in_the_right_bucket() {
     assert_eq!(bucket.machine.once(put(bucket.key("d"))), Err(Refusal::Malformed));
     assert_eq!(bucket.machine.once(put(bucket.key("file/"))), Err(Refusal::NameConflict));
     bucket.machine.once(put(bucket.key("d/"))).unwrap();
-    let create = CreateMultipart { key: bucket.key("d/"), properties: ObjectProperties::default(), checksum: None };
+    let create = CreateMultipart { key: bucket.key("new/"), properties: ObjectProperties::default(), checksum: None };
     assert_eq!(bucket.machine.once(create), Err(Refusal::NameConflict));
 
     let marker = bucket.delete("file", None).unwrap();

@@ -5,11 +5,11 @@
 
 use crate::context::ClientContext;
 use crate::error::{ClientError, Subject};
-use dfs_core::id::{InodeId, SessionId};
+use dfs_core::id::{InodeId, Revision, SessionId};
 use dfs_core::limit::{CHECKED_INODES_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
 use dfs_core::wire::metadata::{
-    ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnlinked, ListClaims, ListSessions, Lock, OpenSession,
-    RenewSession, SessionInfo, SetClaim,
+    ClaimInfo, ClaimOutcome, EndSession, FindChanged, FindConflict, FindUnlinked, ListClaims, ListSessions, Lock,
+    OpenSession, RenewSession, SessionInfo, SetClaim,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +58,18 @@ impl Sessions<'_> {
             unlinked.extend(self.0.leader.ask(&FindUnlinked { inodes: inodes.to_vec() }, Subject::Cluster).await?);
         }
         Ok(unlinked)
+    }
+
+    /// Returns the files that no longer have these revisions, or cannot be read.
+    ///
+    /// # Errors
+    /// [`Refusal::UnknownMethod`](dfs_core::refusal::Refusal::UnknownMethod) from a leader of release 0.1.0.
+    pub async fn find_changed(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
+        let mut changed = Vec::new();
+        for revisions in revisions.chunks(CHECKED_INODES_MAX) {
+            changed.extend(self.0.leader.ask(&FindChanged { revisions: revisions.to_vec() }, Subject::Cluster).await?);
+        }
+        Ok(changed)
     }
 
     /// Returns all sessions, by id.

@@ -12,11 +12,11 @@ use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AttributeChange, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExchangeNames, ExtendedChange,
-    Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, FoundEntry, GroupPage, ListDeleted,
-    ListEntry, ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink, MoveName, MovedName, Once,
-    OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey, ReserveInodes, SetAttributes,
-    SetReplication, ShowReplication, StatFile, UploadList,
+    AttributeChange, ChangeOwner, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExchangeNames,
+    ExtendedChange, Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, FoundEntry,
+    GroupPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink,
+    MoveName, MovedName, Once, OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey,
+    ReserveInodes, SetAttributes, SetReplication, ShowReplication, StatFile, UploadList,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -298,6 +298,20 @@ impl Tree {
     ) -> Result<ListEntry, ClientError> {
         let target = target.into();
         self.ask_once(SetAttributes { target: target.clone(), change, extended }, Subject::File(&target)).await
+    }
+
+    /// Changes the user or the group, and keeps the other one. Before format level 2 this takes two steps, and can undo what
+    /// another client does between them.
+    ///
+    /// # Errors
+    /// The target does not exist.
+    pub async fn change_owner(&self, request: ChangeOwner) -> Result<ListEntry, ClientError> {
+        match self.ask_once(request.clone(), Subject::File(&request.target)).await {
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {}
+            changed => return changed,
+        }
+        let stored = self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
+        self.set_attributes(request.target.clone(), request.completed(stored), None).await
     }
 
     /// Reserves ids for files that this client creates later. See [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).

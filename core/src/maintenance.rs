@@ -51,10 +51,11 @@ pub fn members_on_hosts(
 }
 
 /// Returns one of the metadata nodes in `leaving` and what would be unavailable without them, or `None` if they may be away. The disks
-/// of the metadata nodes in `full` are nearly full.
+/// of the metadata nodes in `full` are nearly full. Those in `excused` are in maintenance.
 #[must_use]
 pub fn find_member_risk(
     leaving: &BTreeSet<NodeId>,
+    excused: &[NodeId],
     members: &[MetadataNodeInfo],
     storage: &[StorageNodeInfo],
     full: &[NodeId],
@@ -62,7 +63,7 @@ pub fn find_member_risk(
     // A node that does not work is not missed.
     let needed = members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
     let away = members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
-    let is_away = |node| leaving.contains(&node) || away.contains(&node);
+    let is_away = |node| leaving.contains(&node) || away.contains(&node) || excused.contains(&node);
     let (votes, room) =
         (Majority::without(members, is_away), Majority::without(members, |node| is_away(node) || full.contains(&node)));
     // Uploads may be refused already, and the maintenance may be for the full disk.

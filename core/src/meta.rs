@@ -84,7 +84,7 @@ pub use replica::receipt::{RecordReceipts, find_receipts, receipts};
 pub use replica::surplus::UncountCopies;
 pub use session::lifetime::all_sessions;
 pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
-pub use tree::usage::WriteLimits;
+pub use tree::usage::{WriteLimits, root_quota};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};
 pub use upkeep::recovery::{self, DiscardChunks};

@@ -111,5 +111,5 @@ pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 pub const SCARCE_ROOM: QuotaAmount = QuotaAmount { bytes: 1024 * MIB as u64, files: 1024 };
 /// For how long a write waits for the cluster to report its room. After that, the write is accepted.
 pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Open files that a lock brings up to date at once, for their mappings. Further ones follow at their next `stat` or `read`.
+/// Changed open files that are brought up to date at the same time.
 pub const UPDATED_FILES_MAX: usize = 16;

@@ -223,7 +223,7 @@ impl Volume {
                 }
             }
         };
-        tokio::join!(biased; free, drop_pages, self.write_back());
+        tokio::join!(biased; free, drop_pages, self.watch_read_files(), self.write_back());
     }
 
     /// Waits between two rounds over all open files. With many files it waits longer, so that an idle mount stays idle.

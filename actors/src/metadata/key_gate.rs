@@ -4,7 +4,7 @@
 //! has passed once passes again without a read: only a recovery closes the gate, and that needs a new process.
 
 use dfs_core::format::Behaviour;
-use dfs_core::id::{KeyId, Role};
+use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::meta::{self, KeyVerdict, MetadataError, PresentedKey, RecordKeyUse};
 use dfs_core::model::KeyHolder;
 use dfs_core::refusal::Refusal;
@@ -59,9 +59,8 @@ impl Sender {
     }
 }
 
-/// Returns a key with what its certificate says.
-fn presented(peer: &PeerIdentity, key: KeyId, signed_after: Option<WallTime>) -> PresentedKey {
-    PresentedKey { key, holder: KeyHolder { role: peer.role, name: peer.name.clone(), host: None }, signed_after }
+fn holder_of(peer: &PeerIdentity) -> KeyHolder {
+    KeyHolder { role: peer.role, name: peer.name.clone(), host: None }
 }
 
 /// Returns true if a request has to wait for the revocation lists after a recovery. Nodes and hosts must be able to bring the
@@ -82,6 +81,12 @@ impl KeyGate {
         KeyGate { raft, endpoint, passed: Arc::default() }
     }
 
+    /// Returns a key with what its certificate says.
+    pub(crate) fn presented(&self, holder: KeyHolder, key: KeyId, signed_after: Option<WallTime>) -> PresentedKey {
+        let is_member = self.raft.state().members.iter().any(|it| Some(NodeName::metadata(it.node)) == holder.node());
+        PresentedKey { key, holder, signed_after, is_member }
+    }
+
     /// Checks the key of a request, and lists it if it is new. If `may_stay_unlisted`, a key that the cluster would accept also
     /// passes while nothing can be written.
     pub(crate) async fn check(&self, sender: &Sender, may_stay_unlisted: bool) -> Result<Passage, Refusal> {
@@ -98,7 +103,7 @@ impl KeyGate {
         } else if !self.raft.state().level.has(Behaviour::KeyAdmission) {
             return Ok(Passage::Unchecked);
         }
-        let key = presented(&sender.peer, sender.key, sender.signed_after);
+        let key = self.presented(holder_of(&sender.peer), sender.key, sender.signed_after);
         // The box keeps the futures of all requests small.
         let passage = Box::pin(self.judge(key, waits_for_lists(sender), may_stay_unlisted)).await?;
         if passage == Passage::Listed {
@@ -147,7 +152,7 @@ impl KeyGate {
             let Ok(leader) = ready.await.map(|state| state.leader) else { return std::future::pending().await };
             let key = self.endpoint.key_id();
             if let Some(leader) = leader.filter(|_| listed != Some(key)) {
-                let own = presented(self.endpoint.identity(), key, None);
+                let own = self.presented(holder_of(self.endpoint.identity()), key, None);
                 let to = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
                 let judged = own.clone();
                 let is_listed = match self.raft.read_local(move |view| meta::judge_key(view, &judged)).await {

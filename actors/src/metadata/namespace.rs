@@ -48,15 +48,15 @@ use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeSettings, CheckUsage, ClusterStatus, ClusterSummary,
-    Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession, ExchangeNames, ExplainChunks,
-    FindConflict, FindEntry, FindReceipts, FindUnlinked, ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted,
-    ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions,
-    ListUploads, ListUsage, ListUsers, LocateGroups, LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory,
-    Once, OpenEntry, OpenSession, PrepareBlob, Purge, RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser,
-    RenewSession, ReserveInodes, ResumeUpload, RevokeKey, SetAttributes, SetClaim, SetMembership, SetNote, SetQuota,
-    SetReplication, ShowGrants, ShowReplication, ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile,
-    TakeSnapshot, WhoAmI, WhoLeads,
+    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeOwner, ChangeSettings, CheckUsage, ClusterStatus,
+    ClusterSummary, Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession,
+    ExchangeNames, ExcuseMembers, ExplainChunks, FindChanged, FindConflict, FindEntry, FindReceipts, FindUnlinked,
+    ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted, ListEvents, ListExtents, ListFiles, ListGrants,
+    ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions, ListUploads, ListUsage, ListUsers, LocateGroups,
+    LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory, Once, OpenEntry, OpenSession, PrepareBlob, Purge,
+    RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser, RenewSession, ReserveInodes, ResumeUpload, RevokeKey,
+    SetAttributes, SetClaim, SetMembership, SetNote, SetQuota, SetReplication, ShowGrants, ShowReplication,
+    ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -238,6 +238,13 @@ impl NamespaceArguments {
             Once::<Purge>::METHOD => self.change::<Purge>(inbound, client).await,
             Once::<ReserveInodes>::METHOD => self.write::<ReserveInodes>(inbound, client).await,
             Once::<SetAttributes>::METHOD => self.write::<SetAttributes>(inbound, client).await,
+            Once::<ChangeOwner>::METHOD => self.write::<ChangeOwner>(inbound, client).await,
+            FindChanged::METHOD => {
+                respond(inbound, |request, _| self.read(client, move |access| access.find_changed(&request))).await;
+            }
+            ExcuseMembers::METHOD => {
+                respond(inbound, |request: ExcuseMembers, _| raft.write_for(client, request)).await;
+            }
             FindEntry::METHOD => {
                 respond(inbound, |FindEntry { target }, _| {
                     self.look_up(client, move |access| access.find_entry(&target))

@@ -6,7 +6,7 @@
 //!
 //! On a full disk, a backup uses the space that the chunk store holds for it. If that is too little, older backups are removed.
 //!
-//! The first backup after a start of the process is fetched at once.
+//! The first backup after a start of the process is fetched at once. So is another one if the file of the last one is gone.
 
 use crate::runtime::seat::Seat;
 use dfs_core::id::History;
@@ -39,12 +39,17 @@ const PART_WITHIN: Duration = Duration::from_secs(30);
 /// The shortest time between two attempts.
 const PAUSE: Duration = Duration::from_secs(60);
 
+/// The time between two checks that the file of the last backup exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A message to the [`BackupActor`].
 pub enum BackupMessage {
     /// The metadata leader wants this node to keep backups that are at most this old.
     Wanted(Duration),
     /// An attempt to fetch a backup has ended.
     Ended,
+    /// A check of the last backup has ended.
+    Checked,
 }
 
 /// A handle to the [`BackupActor`], which stays valid when the actor restarts.
@@ -138,7 +143,14 @@ pub struct BackupState {
     arguments: BackupArguments,
     /// When the last attempt ended.
     tried: Option<Instant>,
+    /// When the last check began.
+    checked: Instant,
     task: Option<OwnedTask<()>>,
+}
+
+/// Returns the path of a backup that ends with the log entry `last`. Later histories have higher numbers.
+fn path_of(history: History, last: u64) -> String {
+    format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number())
 }
 
 impl BackupArguments {
@@ -174,8 +186,7 @@ impl BackupArguments {
             .on_disk(move |disk| {
                 disk.open(UNFINISHED, false)?.sync_data()?;
                 let last = backup::verify(disk.open(UNFINISHED, false)?, levels)?.last;
-                // Later histories have higher numbers.
-                disk.rename(UNFINISHED, &format!("{DIRECTORY}/{:010}-{last:016}{EXTENSION}", history.number()))?;
+                disk.rename(UNFINISHED, &path_of(history, last))?;
                 remove_obsolete(disk, BACKUPS_KEPT)?;
                 disk.sync_directory(DIRECTORY)?;
                 Ok(last)
@@ -183,6 +194,19 @@ impl BackupArguments {
             .await?;
         *self.handle.taken.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
         Ok(())
+    }
+
+    /// Forgets the last backup if its file is gone or has another length.
+    async fn check(&self, taken: TakenBackup) {
+        let path = path_of(taken.history, taken.last);
+        let is_lost = match self.on_disk(move |disk| disk.open(&path, false)?.length()).await {
+            Ok(bytes) => bytes != taken.bytes,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        if is_lost {
+            tracing::warn!("the last backup of the metadata was deleted or changed; taking another one");
+            *self.handle.taken.lock() = None;
+        }
     }
 
     /// Returns the history of the metadata, which changes when the metadata is recovered.
@@ -239,7 +263,7 @@ impl Actor for BackupActor {
         _: ActorRef<BackupMessage>,
         arguments: BackupArguments,
     ) -> Result<BackupState, ActorProcessingErr> {
-        Ok(BackupState { arguments, tried: None, task: None })
+        Ok(BackupState { arguments, tried: None, checked: Instant::now(), task: None })
     }
 
     async fn handle(
@@ -278,8 +302,18 @@ impl Actor for BackupActor {
                         let _ = me.send_message(BackupMessage::Ended);
                     };
                     state.task = Some(state.arguments.scope.spawn(work).owned());
+                } else if let Some(taken) = taken.filter(|_| state.task.is_none())
+                    && state.checked.elapsed() >= CHECK_INTERVAL
+                {
+                    let arguments = state.arguments.clone();
+                    let work = async move {
+                        arguments.check(taken).await;
+                        let _ = me.send_message(BackupMessage::Checked);
+                    };
+                    (state.checked, state.task) = (Instant::now(), Some(state.arguments.scope.spawn(work).owned()));
                 }
             }
+            BackupMessage::Checked => state.task = None,
             BackupMessage::Ended => {
                 state.tried = Some(Instant::now());
                 state.task = None;

@@ -88,6 +88,7 @@ pub fn report(descendants: &[Descendant], ends: &str) {
         let maker = match &info.maker {
             Maker::Unknown => "maker unknown".to_owned(),
             Maker::RecoveryKey => "made with the recovery key".to_owned(),
+            Maker::Issuer(_) => "made outside the cluster with its signing key".to_owned(),
             Maker::Key { name, .. } => format!("made by {name}"),
         };
         let made = info.made.map(|made| format!(", {} UTC", utc(made))).unwrap_or_default();

@@ -11,8 +11,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
     AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo, CredentialState, FileTarget,
-    Health, JoinRefusal, KeyHolder, ListCredentials, Maker, Revoked, Rights, SetKeyHost, ShowAdmission,
-    SkipRevocationLists,
+    Health, JoinRefusal, KeyHolder, ListCredentials, Maker, Revoked, SetKeyHost, ShowAdmission, SkipRevocationLists,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +117,7 @@ impl Admin {
             Credential::AccessKey(info) => AccessKeys(&self.0).revoke(&info.id).await.map(drop),
             Credential::Grant(grant) => {
                 let directory = FileTarget::Inode(grant.directory);
-                Grants(&self.0).revoke(directory, grant.principal.clone(), Rights::ALL).await.map(drop)
+                Grants(&self.0).revoke(directory, grant.principal.clone(), grant.rights).await.map(drop)
             }
         };
         match ended {

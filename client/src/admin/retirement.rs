@@ -1,7 +1,7 @@
 //! Takes storage nodes out of service: checks a maintenance before it begins, and follows a drain.
 
-use super::Admin;
-use crate::error::ClientError;
+use super::{Admin, ClusterNodes};
+use crate::error::{ClientError, Subject};
 use crate::joining::Joining;
 use dfs_core::health::Problem;
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -9,10 +9,16 @@ use dfs_core::limit::DRAIN_FILES_NAMED_MAX;
 use dfs_core::maintenance::{check_left, find_member_risk, find_risk, members_on_hosts};
 use dfs_core::quorum::{Topology, WriteQuorum};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk, Health, NodeMode, StorageNodeInfo};
+use dfs_core::time::{ClusterTime, whole_milliseconds};
+use dfs_core::wire::metadata::{
+    ChunkTotals, ExcuseMembers, FileAtRisk, Health, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two checks whether the metadata nodes respond.
+const MEMBER_POLL: Duration = Duration::from_millis(100);
 
 /// What a drain still waits for.
 #[derive(Clone, Debug)]
@@ -159,36 +165,76 @@ impl Admin {
         members: &BTreeSet<NodeId>,
         time: Duration,
     ) -> Result<(), ClientError> {
-        self.check_members(members).await?;
+        let until = self.status().await?.cluster_time.plus(time);
         let (before, mut begun) = (self.nodes().await?.storage, Vec::new());
+        let excused_before = if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
+        self.check_members(members, &excused_before).await?;
         let begin = async {
             for node in storage {
                 self.begin_maintenance(*node, time).await?;
                 begun.push(*node);
             }
+            if members.is_empty() {
+                return Ok(());
+            }
             // Of two operators who do this at once, at least one sees the other's host now.
-            self.check_members(members).await
+            self.check_members(members, &self.excuse_members(members.iter().copied(), until).await?).await
         };
         let outcome = begin.await;
-        for node in begun.into_iter().filter(|_| outcome.is_err()) {
-            self.set_node_mode(node, find(&before, node)?.mode).await?;
+        if outcome.is_err() {
+            for node in begun {
+                self.set_node_mode(node, find(&before, node)?.mode).await?;
+            }
+            let added = Vec::from_iter(members.iter().copied().filter(|member| !excused_before.contains(member)));
+            if !added.is_empty() {
+                self.excuse_members(added, ClusterTime(0)).await?;
+            }
         }
         outcome
     }
 
-    async fn check_members(&self, leaving: &BTreeSet<NodeId>) -> Result<(), ClientError> {
+    /// Records that metadata nodes are in maintenance `until` then, without any check. Returns all that are in maintenance. Before
+    /// format level 2, the cluster records none.
+    pub async fn excuse_members(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        until: ClusterTime,
+    ) -> Result<Vec<NodeId>, ClientError> {
+        match self.0.leader.ask(&ExcuseMembers { nodes: nodes.into_iter().collect(), until }, Subject::Cluster).await {
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(Vec::new()),
+            excused => excused,
+        }
+    }
+
+    async fn check_members(&self, leaving: &BTreeSet<NodeId>, excused: &[NodeId]) -> Result<(), ClientError> {
         if leaving.is_empty() {
             return Ok(());
         }
-        let (nodes, mut full) = (self.nodes().await?, Vec::new());
+        let (nodes, mut full) = (self.confirmed_nodes().await?, Vec::new());
         for problem in self.status().await?.problems {
             if let Problem::MetadataDisksFull(members) = problem {
                 full = members;
             }
         }
-        match find_member_risk(leaving, &nodes.metadata, &nodes.storage, &full) {
+        match find_member_risk(leaving, excused, &nodes.metadata, &nodes.storage, &full) {
             Some((node, risk)) => Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk }),
             None => Ok(()),
+        }
+    }
+
+    /// Returns the nodes, once each metadata node has responded to the leader again or counts as silent. One that has just stopped
+    /// would still count as working.
+    async fn confirmed_nodes(&self) -> Result<ClusterNodes, ClientError> {
+        let began = Instant::now();
+        loop {
+            sleep(MEMBER_POLL).await;
+            let (waited, nodes) = (began.elapsed(), self.nodes().await?);
+            let is_decided = |member: &MetadataNodeInfo| {
+                member.leads || !member.responds() || member.silent_ms < Some(whole_milliseconds(waited))
+            };
+            if nodes.metadata.iter().all(is_decided) {
+                return Ok(nodes);
+            }
         }
     }
 

@@ -260,6 +260,8 @@ fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
         advise(
             "make room on the disks of the metadata nodes, and start those that are down; reads and deletes still work",
         )
+    } else if matches!(reason, Refusal::QuotaExceeded(_)) {
+        advise("raise the quota of the root, or delete files; list the quotas").run("quota")
     } else if matches!(reason, Refusal::DisksFull { .. }) {
         free_space(summary)
     } else {

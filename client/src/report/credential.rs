@@ -48,6 +48,7 @@ impl From<&CredentialInfo> for CredentialReport {
         let maker = match &info.maker {
             Maker::Unknown => None,
             Maker::RecoveryKey => Some("recovery key".to_owned()),
+            Maker::Issuer(_) => Some("signing key".to_owned()),
             Maker::Key { name, .. } => Some(name.clone()),
         };
         let (maker_key, made) = (info.maker.key().map(|key| key.to_string()), info.made.map(rfc3339));

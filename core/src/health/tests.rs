@@ -227,18 +227,18 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_room() {
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
     assert_eq!(members_on_hosts(&members, &storage, None, |node| node.address.node == NodeId(2)), BTreeSet::new());
     let one_left = Majority { left: 1, needed: 2 };
-    assert_eq!(find_member_risk(&elm, &members, &storage, &[]), None);
-    assert_eq!(find_member_risk(&elm, &members, &storage, &[NodeId(2)]), None);
+    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), None);
+    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[NodeId(2)]), None);
     assert_eq!(
-        find_member_risk(&elm, &members, &storage, &[NodeId(3)]),
+        find_member_risk(&elm, &[], &members, &storage, &[NodeId(3)]),
         Some((NodeId(2), MaintenanceRisk::MetadataRoom(one_left)))
     );
 
     storage[3].mode = NodeMode::Maintenance { until: ClusterTime(1) };
     let refused = Some((NodeId(2), MaintenanceRisk::Majority(one_left)));
-    assert_eq!(find_member_risk(&elm, &members, &storage, &[]), refused, "ash may be switched off at any moment");
+    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), refused, "ash may be switched off at any moment");
     storage[3].mode = NodeMode::Active;
     members[2].votes = false;
-    assert_eq!(find_member_risk(&elm, &members, &storage, &[]), refused, "ash is catching up");
-    assert_eq!(find_member_risk(&BTreeSet::from([NodeId(3)]), &members, &storage, &[]), None, "ash is not missed");
+    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), refused, "ash is catching up");
+    assert_eq!(find_member_risk(&BTreeSet::from([NodeId(3)]), &[], &members, &storage, &[]), None, "ash is not missed");
 }

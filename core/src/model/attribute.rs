@@ -188,6 +188,31 @@ pub struct SetAttributes {
     pub extended: Option<ExtendedChange>,
 }
 
+/// Like [`SetAttributes`], for a change that keeps the user or the group as it is in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeOwner {
+    /// The file or directory.
+    pub target: FileTarget,
+    /// The new user id, if any.
+    pub user: Option<u32>,
+    /// The new group id, if any.
+    pub group: Option<u32>,
+    /// The owner that a file without one gets first.
+    pub default: FileOwner,
+    /// The changes of other attributes.
+    pub change: AttributeChange,
+}
+
+impl ChangeOwner {
+    /// Returns the whole change for a file that has the owner `stored`.
+    #[must_use]
+    pub fn completed(&self, stored: Option<FileOwner>) -> AttributeChange {
+        let old = stored.unwrap_or(self.default);
+        let owner = FileOwner { user: self.user.unwrap_or(old.user), group: self.group.unwrap_or(old.group) };
+        AttributeChange { owner: Some(owner), ..self.change }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

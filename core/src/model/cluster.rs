@@ -61,6 +61,17 @@ pub struct SetNodeMode {
     pub mode: NodeMode,
 }
 
+/// Records that metadata nodes may be away for maintenance. The reply has all metadata nodes for which that is true then.
+///
+/// This only keeps a further maintenance from taking the majority. It does not affect Raft.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExcuseMembers {
+    /// The metadata nodes.
+    pub nodes: Vec<NodeId>,
+    /// The end of their maintenance. A time that has passed cancels it.
+    pub until: ClusterTime,
+}
+
 /// Changes settings of the cluster: all requested ones or none. The reply has the settings after the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSettings {

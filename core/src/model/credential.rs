@@ -1,6 +1,6 @@
 //! Who has made a credential, and the commands that admit keys after a recovery. See ADR 0054.
 
-use super::{AccessKeyId, KeyHolder, Principal};
+use super::{AccessKeyId, KeyHolder, Principal, Rights};
 use crate::id::{InodeId, KeyId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,8 @@ pub enum CredentialId {
     Invitation(KeyId),
     /// An access key.
     AccessKey(AccessKeyId),
-    /// The grant of a user or group on a directory.
-    Grant(InodeId, Principal),
+    /// Rights of a user or group on a directory. Each right has its own origin.
+    Grant(InodeId, Principal, Rights),
 }
 
 /// Who has made a credential.
@@ -34,6 +34,9 @@ pub enum Maker {
         /// The name of its user, or of its node or host with the role.
         name: String,
     },
+    /// The key has a certificate of an issuer, but the cluster has not asked for it, or a recovery has lost the record of that.
+    /// This was the oldest valid issuer at the first use of the key. The key ends with it.
+    Issuer(KeyId),
 }
 
 impl Maker {
@@ -41,7 +44,7 @@ impl Maker {
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
         match self {
-            Maker::Key { key, .. } => Some(*key),
+            Maker::Key { key, .. } | Maker::Issuer(key) => Some(*key),
             Maker::Unknown | Maker::RecoveryKey => None,
         }
     }

@@ -82,6 +82,15 @@ pub struct DirectoryInfo {
 }
 
 impl ListEntry {
+    /// Returns the type, times, permissions and owner.
+    #[must_use]
+    pub fn attributes(&self) -> FileAttributes {
+        match self {
+            ListEntry::File(file) => file.attributes,
+            ListEntry::Directory(directory) => directory.attributes,
+        }
+    }
+
     /// Returns the identity of the file or directory.
     #[must_use]
     pub fn inode(&self) -> InodeId {

@@ -12,7 +12,7 @@ use super::Service;
 use super::chunk::*;
 use super::membership::*;
 use super::metadata::*;
-use crate::id::{InodeId, KeyId, Role, SessionId};
+use crate::id::{InodeId, KeyId, NodeId, Role, SessionId};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::Serialize;
@@ -148,6 +148,9 @@ crate::requests! {
         121 admit_key       Once<AdmitKey>           => bool              [Admin]            Admin;
         122 skip_revocation_lists SkipRevocationLists => ()               [Admin]            Admin;
         123 set_key_host    SetKeyHost               => ()                [Client]           Role;
+        124 find_changed    FindChanged              => Vec<InodeId>      [Client, Metadata] Read;
+        125 change_owner    Once<ChangeOwner>        => ListEntry         [Client, Metadata] Write;
+        126 excuse_members  ExcuseMembers            => Vec<NodeId>       [Admin, Metadata]  Admin;
     }
 
     /// Registrations, heartbeats and inventories of storage nodes. The metadata leader serves them.

@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 const LOCK_PATH: &str = "LOCK";
+/// A file system with fewer free inodes counts as full, because it could refuse the next file.
+const FREE_INODES_MIN: u64 = 32;
 /// Maximum number of buffers that one write system call accepts (IOV_MAX of Linux).
 const PIECES_MAX: usize = 1024;
 
@@ -110,9 +112,11 @@ impl Disk for DirectoryDisk {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let space = rustix::fs::statvfs(&self.root)?;
+        // File systems without a table of inodes report none at all.
+        let lacks_inodes = space.f_files > 0 && space.f_favail < FREE_INODES_MIN;
         Ok(DiskSpace {
             capacity_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            available_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+            available_bytes: if lacks_inodes { 0 } else { space.f_bavail.saturating_mul(space.f_frsize) },
         })
     }
 

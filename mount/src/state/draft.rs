@@ -31,7 +31,10 @@ impl InodeState {
     pub(super) fn plan_draft(&self, base: &DraftBase, new: NewInode, whole: &Commit<()>) -> Option<Commit<()>> {
         let (target, expect) = match self.published_draft() {
             Some(Draft { path, origin, .. }) => {
-                let expect = if *origin == DraftOrigin::CreatedExclusively { Expect::Absent } else { Expect::Any };
+                let expect = match origin {
+                    DraftOrigin::Created | DraftOrigin::CreatedExclusively => Expect::Absent,
+                    DraftOrigin::CreatedAndAdjusted | DraftOrigin::Changed => Expect::Any,
+                };
                 (CommitTarget::Path(path.clone(), new), expect)
             }
             None if matches!(base, DraftBase::Staged(_)) => return None,

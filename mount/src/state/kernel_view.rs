@@ -12,8 +12,8 @@ pub struct KernelView {
     pub generation: u64,
     /// True if it may have pages from before the inode entered the mount's cache, so that `open` must drop them.
     pub may_have_older_pages: bool,
-    /// When it last read bytes.
-    pub read: Option<Instant>,
+    /// True if it has read bytes, and may still have them.
+    pub has_read: bool,
     /// The attributes that it received last.
     shown: Option<ShownAttributes>,
     /// Until when it may use them without asking.
@@ -44,6 +44,11 @@ impl InodeState {
         self.kernel.shown = Some(ShownAttributes { size: self.size(), modified: self.shown_attributes().modified });
         // Their time in the kernel's cache starts a little later.
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
+    }
+
+    /// Lets the kernel's pages count as outdated, because the file cannot be checked. The next read reports the error.
+    pub fn give_up_pages(&mut self) {
+        (self.generation, self.kernel.has_read) = (self.generation + 1, false);
     }
 
     /// Returns true if the kernel may have pages that are outdated.

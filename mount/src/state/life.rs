@@ -53,8 +53,10 @@ pub struct Draft {
 /// How a draft has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DraftOrigin {
-    /// A program has created the file.
+    /// A program has created the file. If another machine creates the name first, this becomes `Changed`.
     Created,
+    /// A program has created the file, and set its mode or owner while the name was free. The draft keeps both.
+    CreatedAndAdjusted,
     /// A program has created the file with `O_EXCL`, so the name must be free.
     CreatedExclusively,
     /// A program has changed a version that had the name in the cluster.
@@ -152,6 +154,13 @@ impl Life {
             | Life::Stored(_)
             | Life::Published(..)
             | Life::Abandoned(_) => None,
+        }
+    }
+
+    /// Changes what a draft expects of its name.
+    pub fn set_draft_origin(&mut self, origin: DraftOrigin) {
+        if let Life::Draft(draft) = self {
+            draft.origin = origin;
         }
     }
 

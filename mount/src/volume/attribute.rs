@@ -7,9 +7,9 @@ use crate::error::stale_errno;
 use crate::inode::{Inode, WriteLock};
 use crate::interface::{Attributes, FileKind};
 use crate::limit::CACHE_TIME;
-use crate::state::{Author, Draft, DraftOrigin, Life, Naming};
+use crate::state::{Author, Draft, DraftOrigin, InodeState, Life, Naming};
 use dfs_client::{ClientError, FileTarget, Right, SessionId};
-use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, FileType, ListEntry};
+use dfs_core::wire::metadata::{AttributeChange, ChangeOwner, ExtendedChange, FileOwner, FileType, ListEntry};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,8 @@ impl Volume {
         let mut lock = inode.lock().await;
         file.map_or(Ok(()), OpenFile::check)?;
         if let Some(size) = size {
-            let change = self.complete(inode, update).await?;
+            // The kernel changes no owner together with the size.
+            let change = self.complete(&inode.state.lock(), update);
             return self.truncate(inode, lock, size, change, Author { session, clears_set_id: false }).await;
         } else if update == AttributeUpdate::default() {
             return Ok(());
@@ -98,60 +99,89 @@ impl Volume {
         if must_store {
             lock = self.store_early(inode, lock).await?;
         }
-        let change = self.complete(inode, update).await?;
         let is_private = {
             let state = inode.state.lock();
             !state.life.is_shared() && state.has_changes()
         };
         if !is_private {
-            return self.store_attributes(inode, &lock, change, None, session).await;
+            return self.store_attributes(inode, &lock, update, None, session).await;
         }
-        self.change_replaced_version(inode, change, session).await?;
-        inode.state.lock().handle_attributes(change, self.now());
-        inode.state.lock().depend_on(session);
+        let owner = self.change_replaced_version(inode, update, session).await?;
+        self.check_session(session)?;
+        let mut state = inode.state.lock();
+        let change = self.complete(&state, update);
+        state.handle_attributes(
+            AttributeChange { owner: change.owner.map(|own| owner.unwrap_or(own)), ..change },
+            self.now(),
+        );
+        state.depend_on(session);
         Ok(())
     }
 
-    /// Returns the change for the cluster, which takes the user and the group together. The one that the call leaves as it is
-    /// comes from a request of its own, because the known one may be outdated.
-    async fn complete(&self, inode: &Inode, update: AttributeUpdate) -> Result<AttributeChange, Errno> {
+    /// Returns the request that changes the user or the group, or that gives the file an owner.
+    fn owner_change(&self, target: FileTarget, update: AttributeUpdate) -> Option<ChangeOwner> {
         let AttributeUpdate { change, user, group, needs_owner } = update;
-        let (mut stored, target) = {
-            let state = inode.state.lock();
-            let target = match &state.life {
-                Life::Directory | Life::Stored(_) | Life::Published(..) => Some(FileTarget::Inode(state.id)),
-                Life::Draft(Draft { path, origin: DraftOrigin::Changed, .. }) => Some(FileTarget::Path(path.clone())),
-                Life::New(_) | Life::Nameless | Life::Draft(_) | Life::Abandoned(_) => None,
-            };
-            (state.shown_attributes().owner, target)
-        };
-        let is_partial = user.is_some() != group.is_some() || needs_owner && stored.is_none();
-        if let Some(target) = target.filter(|_| is_partial) {
-            match self.client.tree().find(target).await.map_err(stale_errno)? {
-                Some(ListEntry::File(file)) => stored = file.attributes.owner,
-                Some(ListEntry::Directory(directory)) => stored = directory.attributes.owner,
-                None => {}
-            }
-        }
-        let old = stored.unwrap_or(self.owner);
-        let owner = FileOwner { user: user.unwrap_or(old.user), group: group.unwrap_or(old.group) };
-        let changes_owner = user.or(group).is_some() || needs_owner && stored.is_none();
-        Ok(AttributeChange { owner: changes_owner.then_some(owner), ..change })
+        (user.or(group).is_some() || needs_owner).then_some(ChangeOwner {
+            target,
+            user,
+            group,
+            default: self.owner,
+            change,
+        })
     }
 
-    /// Gives a new mode or owner also to the version that a draft will replace. The draft takes both from there.
+    /// Returns the whole change, with the owner that the mount knows.
+    fn complete(&self, state: &InodeState, update: AttributeUpdate) -> AttributeChange {
+        let known = state.shown_attributes().owner;
+        let update = AttributeUpdate { needs_owner: update.needs_owner && known.is_none(), ..update };
+        self.owner_change(FileTarget::Inode(state.id), update).map_or(update.change, |request| request.completed(known))
+    }
+
+    async fn send_update(
+        &self,
+        target: FileTarget,
+        update: AttributeUpdate,
+        extended: Option<ExtendedChange>,
+        session: Option<SessionId>,
+    ) -> Result<ListEntry, ClientError> {
+        let tree = self.client.tree().clone().in_session(session);
+        match self.owner_change(target.clone(), update) {
+            Some(whole) if update.user.and(update.group).is_some() => {
+                tree.set_attributes(target, whole.completed(None), None).await
+            }
+            Some(partial) => tree.change_owner(partial).await,
+            None => tree.set_attributes(target, update.change, extended).await,
+        }
+    }
+
+    /// Gives a new mode or owner also to the version that a draft will replace, and returns the owner of that version. The draft
+    /// takes both from there.
     async fn change_replaced_version(
         &self,
         inode: &Inode,
-        AttributeChange { mode, owner, clears_set_id, .. }: AttributeChange,
+        update: AttributeUpdate,
         session: Option<SessionId>,
-    ) -> Result<(), Errno> {
-        let path = inode.state.lock().life.replaced_path().cloned();
-        let Some(path) = path.filter(|_| mode.is_some() || owner.is_some()) else { return Ok(()) };
-        let change = AttributeChange { mode, owner, clears_set_id, ..AttributeChange::default() };
-        match self.client.tree().clone().in_session(session).set_attributes(FileTarget::Path(path), change, None).await
-        {
-            Ok(_) | Err(ClientError::NotFound { .. }) => Ok(()),
+    ) -> Result<Option<FileOwner>, Errno> {
+        let (path, origin) = match &inode.state.lock().life {
+            Life::Draft(Draft { path, origin, .. }) => (FileTarget::Path(path.clone()), *origin),
+            _ => return Ok(None),
+        };
+        let AttributeChange { mode, clears_set_id, .. } = update.change;
+        if origin == DraftOrigin::CreatedExclusively || mode.is_none() && update.user.or(update.group).is_none() {
+            return Ok(None);
+        } else if origin != DraftOrigin::Changed {
+            // Another machine may have created the name meanwhile.
+            let found = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
+            if !matches!(found, Some(ListEntry::File(_))) {
+                inode.state.lock().life.set_draft_origin(DraftOrigin::CreatedAndAdjusted);
+                return Ok(None);
+            }
+            inode.state.lock().life.set_draft_origin(DraftOrigin::Changed);
+        }
+        let change = AttributeChange { mode, clears_set_id, ..AttributeChange::default() };
+        match self.send_update(path, AttributeUpdate { change, ..update }, None, session).await {
+            Ok(entry) => Ok(entry.attributes().owner),
+            Err(ClientError::NotFound { .. }) => Ok(None),
             Err(error) => Err(stale_errno(error)),
         }
     }
@@ -172,14 +202,14 @@ impl Volume {
         if must_exist == Some(!exists) {
             return Err(if exists { Errno::EXIST } else { Errno::NODATA });
         }
-        self.store_attributes(inode, &lock, AttributeChange::default(), Some(change), session).await
+        self.store_attributes(inode, &lock, AttributeUpdate::default(), Some(change), session).await
     }
 
     async fn store_attributes(
         &self,
         inode: &Inode,
         _: &WriteLock,
-        change: AttributeChange,
+        update: AttributeUpdate,
         extended: Option<ExtendedChange>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
@@ -187,16 +217,15 @@ impl Volume {
             let mut state = inode.state.lock();
             let changed = state.extended.clone().changed(extended.as_ref()).map_err(|_| Errno::NOSPC)?;
             if state.life.naming() == Naming::Absent || state.is_directory() && state.links == 0 {
-                (state.attributes, state.extended) = (change.apply(state.attributes), changed);
+                (state.attributes, state.extended) = (self.complete(&state, update).apply(state.attributes), changed);
                 return Ok(());
             }
             state.id
         };
-        let tree = self.client.tree().clone().in_session(session);
-        let entry = tree.set_attributes(FileTarget::Inode(id), change, extended).await;
+        let entry = self.send_update(FileTarget::Inode(id), update, extended, session).await;
         let (entry, mut state) = (entry.map_err(stale_errno)?, inode.state.lock());
         state.handle_changed(&entry, Instant::now());
-        if change.modified.is_some() {
+        if update.change.modified.is_some() {
             state.touched = None;
         }
         Ok(())

@@ -142,13 +142,14 @@ impl FileChange for PendingCommit<'_> {
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
         {
-            let state = self.inode.state.lock();
+            let mut state = self.inode.state.lock();
             let origin = state.published_draft().map(|draft| draft.origin);
             let is_exclusive = matches!(state.life, Life::New(NewFile { is_exclusive: true, .. }));
             if is_exclusive || origin == Some(DraftOrigin::CreatedExclusively) {
                 return Err(StoreError::Final(Errno::EXIST).into());
             } else if origin.is_some() {
-                // A draft replaces any version.
+                // A draft replaces any version, and takes over its mode and owner.
+                state.life.set_draft_origin(DraftOrigin::Changed);
                 return Ok(());
             }
         }

@@ -2,18 +2,20 @@
 //!
 //! The kernel asks for attributes that have expired before each read, and drops its pages if they show a change. So a reader is
 //! never behind what `stat` has shown. A lock lets the attributes of all open files expire.
+//!
+//! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are mapped. So the mount checks all
+//! open files that were read: at each lock, and once a second.
 
 use super::Volume;
 use crate::inode::Inode;
-use crate::limit::UPDATED_FILES_MAX;
+use crate::limit::{CACHE_TIME, UPDATED_FILES_MAX};
 use crate::state::{Life, Validity};
-use dfs_client::FileTarget;
+use dfs_client::{FileTarget, InodeId};
 use futures_util::future::join_all;
 use rustix::io::Errno;
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 impl Volume {
     /// Asks the cluster for the attributes if they are too old. The mount point keeps its attributes if its directory is gone.
@@ -94,31 +96,64 @@ impl Volume {
 
     /// Lets all other open files show what was stored before the grant of a lock on `locked`. The lock may protect any of them.
     pub(super) async fn expire_open_files(self: &Arc<Self>, locked: &Inode) {
-        let open: BTreeMap<_, _> =
-            self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
-        let (now, mut shown, mut read) = (Instant::now(), Vec::new(), Vec::new());
-        for inode in open.values().filter(|inode| inode.id != locked.id) {
+        let (mut open, now, mut shown) = (self.shared_open_files(), Instant::now(), Vec::new());
+        open.retain(|inode| inode.id != locked.id);
+        for inode in &open {
             let mut state = inode.state.lock();
-            if state.life.is_shared() {
-                state.handle_lock_granted(now);
-                shown.extend((state.kernel.attributes_valid_until.take() > Some(now)).then(|| inode.number()));
-                read.extend(state.kernel.read.map(|time| (Reverse(time), inode)));
-            }
+            state.handle_lock_granted(now);
+            shown.extend((state.kernel.attributes_valid_until.take() > Some(now)).then(|| inode.number()));
         }
         if let Some(kernel) = self.kernel.get().filter(|_| !shown.is_empty()).cloned() {
             let drop_attributes = move || shown.into_iter().for_each(|number| kernel.drop_attributes(number));
             let _ = self.world.scope.blocking(drop_attributes).await;
         }
-        // A mapping uses its pages without asking for attributes, and the kernel does not say which files are mapped.
-        read.sort_by_key(|(time, _)| *time);
-        let updates: Vec<_> = read.iter().take(UPDATED_FILES_MAX).map(|(_, inode)| self.update_pages(inode)).collect();
-        join_all(updates).await;
+        open.retain(|inode| inode.state.lock().kernel.has_read);
+        let changed = self.find_changed(&open).await;
+        open.retain(|inode| {
+            let state = inode.state.lock();
+            let is_unchanged = changed.as_ref().is_some_and(|changed| !changed.contains(&state.id));
+            !is_unchanged || state.file().is_none() || state.has_outdated_pages()
+        });
+        for inodes in open.chunks(UPDATED_FILES_MAX) {
+            join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
+        }
+    }
+
+    /// Keeps mappings and `sendfile` up to date, for as long as the mount exists. [`Volume::trim`] drops the outdated pages.
+    pub(super) async fn watch_read_files(&self) {
+        loop {
+            sleep(CACHE_TIME).await;
+            let mut read = self.shared_open_files();
+            read.retain(|inode| inode.state.lock().kernel.has_read);
+            let Some(changed) = self.find_changed(&read).await else { continue };
+            read.retain(|inode| changed.contains(&inode.state.lock().id));
+            let refresh = async |inode: &Arc<Inode>| {
+                if matches!(self.refresh(inode).await, Ok(Validity::Gone) | Err(Errno::ACCESS)) {
+                    inode.state.lock().give_up_pages();
+                }
+            };
+            for inodes in read.chunks(UPDATED_FILES_MAX) {
+                join_all(Vec::from_iter(inodes.iter().map(refresh))).await;
+            }
+        }
+    }
+
+    /// Returns the open files that other machines can change.
+    fn shared_open_files(&self) -> Vec<Arc<Inode>> {
+        let open: BTreeMap<_, _> =
+            self.files.all().iter().map(|file| (file.inode.id, Arc::clone(&file.inode))).collect();
+        open.into_values().filter(|inode| inode.state.lock().life.is_shared()).collect()
+    }
+
+    /// Returns the ids of those stored files that have other bytes in the cluster, or `None` if the cluster does not say.
+    async fn find_changed(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
+        let known = files.iter().filter_map(|inode| Some(inode.state.lock().file()?.info.revision()));
+        self.client.sessions().find_changed(&Vec::from_iter(known)).await.ok().map(BTreeSet::from_iter)
     }
 
     async fn update_pages(self: &Arc<Self>, inode: &Arc<Inode>) {
         if self.update_attributes(inode).await.is_err() {
-            // The next read reports the error.
-            inode.state.lock().generation += 1;
+            inode.state.lock().give_up_pages();
         }
         self.drop_outdated_cache(inode).await;
     }

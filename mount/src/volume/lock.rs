@@ -114,6 +114,10 @@ impl Volume {
                     return Ok(Some(Blocker::Remote));
                 }
                 Some(ClaimOutcome::Granted(found)) => {
+                    // The new holder must not read what a former one has written in vain.
+                    for inode in self.files_of_lost_locks() {
+                        self.store_locked(&inode).await?;
+                    }
                     self.catch_up_locked(file, found, asked).await?;
                     self.expire_open_files(&file.inode).await;
                     if self.claims.session_id() == Some(session.id()) {

@@ -61,7 +61,7 @@ impl Volume {
     pub async fn read(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
         let is_expired = {
             let mut state = file.inode.state.lock();
-            (state.kernel.read, state.kernel.may_have_older_pages) = (Some(Instant::now()), false);
+            (state.kernel.has_read, state.kernel.may_have_older_pages) = (true, false);
             state.is_expired()
         };
         // The kernel fills the pages of a mapping without asking for attributes.

@@ -133,15 +133,29 @@ impl Volume {
                 tracing::error!(file = file.inode.describe(), session = %session.id(), "the session has ended, and locks are lost");
                 file.released.notify_waiters();
             }
-            // The cluster refuses these changes, unless an earlier try has succeeded. Other programs must not add to them.
-            for inode in self.changed_files() {
-                if inode.state.lock().pending.session == Some(session.id()) {
-                    let volume = Arc::clone(self);
-                    self.world.scope.spawn(async move { volume.store_locked(&inode).await });
-                }
+            // Other programs must not add to these changes.
+            for inode in self.files_of_lost_locks() {
+                let volume = Arc::clone(self);
+                self.world.scope.spawn(async move { volume.store_locked(&inode).await });
             }
         }
         Ok(None)
+    }
+
+    /// Returns the files with changes that depend on a session that has ended. The cluster refuses them, unless an earlier try
+    /// has succeeded.
+    pub(super) fn files_of_lost_locks(&self) -> Vec<Arc<Inode>> {
+        let mut files = self.changed_files();
+        files.retain(|inode| {
+            let session = inode.state.lock().pending.session;
+            self.check_session(session).is_err()
+        });
+        files
+    }
+
+    /// Fails with `EIO` if a call depends on the locks of a session that has ended while the call has waited.
+    pub(super) fn check_session(&self, session: Option<SessionId>) -> Result<(), Errno> {
+        if session.is_none() || session == self.claims.session_id() { Ok(()) } else { Err(Errno::IO) }
     }
 
     /// Stores a file before its locks change. Fails unless its changes are stored or dropped.

@@ -98,6 +98,7 @@ impl Volume {
             inode.state.lock().pending.dirty.continues_at(start)
         };
         let mut lock = self.prepare_change(inode, lock, is_append, is_in_order).await?;
+        self.check_session(author.session)?;
         let range = start()..start() + length;
         check_size(range.end)?;
         let base = inode.state.lock().file().cloned();
@@ -117,6 +118,13 @@ impl Volume {
         let Some(place) = place else {
             return self.store_early(inode, lock).await.and(Err(Errno::IO));
         };
+        if let Err(error) = self.check_session(author.session) {
+            // The upload or the temporary file has these bytes already.
+            if !matches!(place, DirtyBytes::Memory(..)) {
+                self.drop_changes(inode, &mut lock, StoreError::Final(error));
+            }
+            return Err(error);
+        }
         {
             let mut state = inode.state.lock();
             if let Some(base) = base.filter(|_| is_append && !state.has_changes() && state.size() != range.start) {
@@ -238,6 +246,7 @@ impl Volume {
             lock = self.prepare_change(inode, lock, false, keeps_all).await?;
         }
         if !inode.state.lock().life.is_shared() {
+            self.check_session(author.session)?;
             let mut state = inode.state.lock();
             change.apply(&mut state, self.now());
             state.handle_author(author);
@@ -249,6 +258,7 @@ impl Volume {
         if !drops_writes {
             lock = self.store_early(inode, lock).await?;
         }
+        self.check_session(author.session)?;
         {
             let mut state = inode.state.lock();
             let on_failure = if state.has_changes() { OnFailure::Lose } else { OnFailure::Undo };

@@ -5,7 +5,9 @@ use crate::cluster::SETTLE_TIMEOUT;
 use crate::fault::{Fault, FaultKind};
 use crate::test_cluster::TestCluster;
 use crate::verdict::Verdict;
+use dfs_client::{FileTarget, InodeId};
 use dfs_core::id::{ChunkIndex, NodeName};
+use dfs_core::wire::metadata::Quota;
 use dfs_nodes::RecoverySource;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -140,6 +142,23 @@ impl Stage<'_> {
             Ok(disk.sync_directory("backups")?)
         };
         self.change("block the backups of", nodes, block).await;
+    }
+
+    /// Deletes the backups of the metadata on these storage nodes, as an operator could.
+    pub async fn delete_backups(&self, nodes: Nodes) {
+        let delete = async |cluster: &mut TestCluster, node| {
+            let disk = cluster.machine(node)?.disk().mount();
+            let names = disk.list("backups").unwrap_or_default();
+            Ok(names.iter().try_for_each(|name| disk.remove(&format!("backups/{name}")))?)
+        };
+        self.change("delete the backups of", nodes, delete).await;
+    }
+
+    /// Sets or lifts the quota of the root, in bytes.
+    pub async fn limit_root(&self, bytes: Option<u64>) {
+        let (tree, quota) = (self.observer().tree(), Quota { bytes, files: None });
+        let set = async { Ok(tree.set_quota(FileTarget::Inode(InodeId::ROOT), quota).await.map(drop)?) };
+        self.step(format_args!("limit the root to {bytes:?} bytes"), set).await;
     }
 
     /// Changes the capacity of the disks of storage nodes so that chunks can use this many bytes more.

@@ -4,6 +4,7 @@ use super::{Nodes, Stage, require};
 use crate::held_upload::HeldUpload;
 use crate::sleeper::Sleeper;
 use dfs_client::FileName;
+use dfs_core::time::ClusterTime;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -60,6 +61,15 @@ impl<'s> Stage<'s> {
             require(members.iter().eq([&node.id]) && is_expected, || format!("for {members:?}: {error:?}"))
         };
         self.step(format_args!("ask for the reboot of {member:?}"), asked).await;
+    }
+
+    /// Ends the maintenance that [`Stage::ask_for_reboot`] has begun.
+    pub async fn cancel_reboot(&self, member: Nodes) {
+        let cancelled = async {
+            let node = self.find(member).await?[0];
+            Ok(self.observer().admin().excuse_members([node.id], ClusterTime(0)).await.map(drop)?)
+        };
+        self.step(format_args!("cancel the reboot of {member:?}"), cancelled).await;
     }
 
     /// Asks for the maintenance of all these nodes at once. Requires that at most `granted_max` get it, and that the others are

@@ -19,6 +19,10 @@ pub(super) fn all() -> Vec<Story> {
         story("full-storage-is-named", 1, 3, full_storage).shows("The status says that storage disks are full (181)."),
         story("old-backups-are-not-healthy", 1, 3, old_backups)
             .shows("A cluster whose backups fail is not healthy (182)."),
+        story("deleted-backups-are-not-healthy", 1, 3, deleted_backups)
+            .shows("A backup whose file is gone no longer counts (182)."),
+        story("full-root-quota-is-not-healthy", 1, 3, full_root_quota)
+            .shows("A full quota of the root is the reason for refused uploads (181)."),
         story("maintenance-keeps-the-majority", 3, 3, maintenance_keeps_the_majority)
             .shows("The maintenance of a host is refused if the metadata nodes would have no majority (90)."),
     ]
@@ -95,16 +99,36 @@ async fn old_backups(stage: &Stage<'_>) {
     stage.expect_status("restarts do not hide it", is_reported).await;
 }
 
+async fn deleted_backups(stage: &Stage<'_>) {
+    stage.expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy()).await;
+    stage.delete_backups(AllStorage).await;
+    stage.block_backups(AllStorage).await;
+    observe(stage, 12).await;
+    stage.expect_status("no backup exists", |status| status.has(ProblemKind::NoRecentBackup)).await;
+}
+
+async fn full_root_quota(stage: &Stage<'_>) {
+    stage.upload("a", kib(100)).await;
+    stage.limit_root(Some(kib(100))).await;
+    let is_refused = |problem: &Problem| matches!(problem, Problem::UploadsRefused(Refusal::QuotaExceeded(_)));
+    stage.expect_status("uploads are refused", |status| status.problems.iter().any(is_refused)).await;
+    stage.limit_root(None).await;
+    stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
+}
+
 async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     let [leader, second, third] = roles(stage).await;
     stage.ask_for_reboot(second, None).await;
+    stage.ask_for_reboot(third, Some("the cluster would stop")).await;
+    stage.cancel_reboot(second).await;
+    // The leader has not noticed this yet.
     stage.inject(Crash, third).await;
-    stage.expect_status("a metadata node is down", |status| status.metadata_responding == 2).await;
     stage.ask_for_reboot(second, Some("the cluster would stop")).await;
     stage.ask_for_reboot(leader, Some("the cluster would stop")).await;
     stage.ask_for_reboot(third, None).await;
     stage.recover(third).await;
     stage.until_whole().await;
+    stage.cancel_reboot(third).await;
     stage.inject(FullDisk, third).await;
     stage.expect_status("its disk is nearly full", |status| status.has(ProblemKind::MetadataDisksFull)).await;
     stage.ask_for_reboot(second, Some("uploads would be refused")).await;

@@ -55,8 +55,11 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     thief.admin().status().await.unwrap();
     assert!(thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key"));
 
+    let made = thief.access_keys().create(Some("alice")).await.unwrap().info.id.to_string();
+
     let old = fs::read_to_string(site.path("alice.toml")).unwrap();
-    site.admin("certs rotate").succeeds();
+    assert!(site.admin("certs rotate").succeeds().stderr.contains("of admin admin has ended"));
+    assert!(!site.admin("s3 key list").succeeds().stdout.contains(&made));
     let refused = thief.admin().status().await.unwrap_err();
     assert!(refused.to_string().contains("its issuer was replaced"), "{refused}");
     assert!(thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key"));

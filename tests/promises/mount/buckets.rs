@@ -94,3 +94,18 @@ fn what_a_version_cannot_do_fails_at_once() {
     );
     assert_eq!(versions(&s3, &mounted, "file"), [b"kept\n"]);
 }
+
+#[test]
+fn the_draft_of_a_new_name_keeps_a_later_mode_from_another_mount() {
+    needs!("python3");
+    let (_s3, first) = mounted("mount-two-drafts");
+    first.run_python(
+        &first.again(&[]),
+        r#"
+for name, last in ("theirs", B), ("ours", A):
+    draft = os.open(A / name, O_WRONLY | O_CREAT, 0o644); os.write(draft, b"first")
+    (B / name).write_bytes(b"other"); os.chmod(B / name, 0o640); os.chmod(last / name, 0o600)
+    os.close(draft)
+    same(((B / name).read_bytes(), os.stat(B / name).st_mode & 0o777), (b"first", 0o600))"#,
+    );
+}

@@ -86,3 +86,38 @@ for byte in range(1, 9):
     same(os.pread(reader, 1, 0)[0], byte)"#,
     );
 }
+
+#[test]
+fn mappings_see_stored_bytes_after_a_lock_and_soon_without_one() {
+    needs!("python3");
+    in_two_mounts(
+        r#"
+names = [str(number) for number in range(40)]
+for name in names + ["lock"]: (A / name).write_bytes(b"0")
+mappings = [mmap.mmap(os.open(B / name, O_RDONLY), 1, prot=mmap.PROT_READ) for name in names]
+seen = lambda: {mapping[:] for mapping in mappings}
+def store(byte):
+    for name in names:
+        file = os.open(A / name, O_WRONLY); os.write(file, byte); os.close(file)
+same(seen(), {b"0"})
+store(b"1"); fcntl.flock(os.open(B / "lock", O_RDONLY), fcntl.LOCK_SH)
+same(seen(), {b"1"})
+store(b"2"); deadline = time.monotonic() + 30
+while seen() != {b"2"} and time.monotonic() < deadline: time.sleep(0.1)
+same(seen(), {b"2"})"#,
+    );
+}
+
+#[test]
+fn chown_and_chgrp_of_two_mounts_at_once_both_count() {
+    needs!("python3");
+    in_two_mounts(
+        r#"
+import threading
+(A / "f").touch()
+for number in range(1, 60) if os.getuid() == 0 else []:
+    other = threading.Thread(target=os.chown, args=(B / "f", -1, number)); other.start()
+    os.chown(A / "f", number, -1); other.join()
+    found = os.fstat(os.open(A / "f", O_RDONLY)); same((found.st_uid, found.st_gid), (number, number))"#,
+    );
+}

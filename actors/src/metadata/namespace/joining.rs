@@ -194,7 +194,7 @@ impl NamespaceArguments {
                     let holder = KeyHolder { role, name, host: certified_host(&chain[0]) };
                     // A certificate of the root is valid for a fixed time, and its end is rounded down to a second.
                     let signed_after = Some(WallTime((shown.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS)));
-                    self.record_root_key(PresentedKey { key: sender.key, holder, signed_after }).await?;
+                    self.record_root_key(self.keys.presented(holder, sender.key, signed_after)).await?;
                     self.raft.read(find).await?
                 }
                 found => found?,
@@ -213,7 +213,11 @@ impl NamespaceArguments {
         if !self.raft.state().level.has(Behaviour::KeyAdmission) {
             return self.record(&Caller::Cluster, RecordHolder { key, holder: presented.holder }).await;
         }
-        if self.raft.write(RecordRootKey { presented }).await? { Ok(()) } else { Err(Refusal::KeyNotAdmitted { key }) }
+        if self.raft.write(RecordRootKey { presented }).await? {
+            return Ok(());
+        }
+        let is_revoked = self.raft.read_local(move |view| meta::is_revoked(view, &Revoked::Key(key))).await?;
+        Err(if is_revoked { Refusal::Revoked } else { Refusal::KeyNotAdmitted { key } })
     }
 
     async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {

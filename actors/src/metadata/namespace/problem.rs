@@ -83,6 +83,10 @@ impl NamespaceArguments {
         if !self.raft.has_space() {
             return Ok(Some(Refusal::MetadataFull));
         }
+        let root = self.raft.read_local(|view| meta::root_quota(view)).await?;
+        if let Some(excess) = root.and_then(|quota| quota.exhausted()) {
+            return Ok(Some(Refusal::QuotaExceeded(Box::new(excess))));
+        }
         let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
         let Err(refusal) = placement::check(&candidates, quorum) else { return Ok(None) };
         Ok(Some(self.explain_shortage(refusal, quorum, deadline).await))

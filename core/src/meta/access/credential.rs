@@ -6,7 +6,8 @@ use crate::id::{InodeId, KeyId};
 use crate::limit::LIST_PAGE_MAX;
 use crate::meta::cluster::revocation::{self, RecordRevocations};
 use crate::meta::cluster::{access_key, admission, invitation, issuer};
-use crate::meta::inode::{description, inodes};
+use crate::meta::inode::{description, grants, inodes};
+use crate::meta::record::OriginRecord;
 use crate::meta::state::{ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{
@@ -16,6 +17,7 @@ use crate::refusal::Refusal;
 use crate::time::WallTime;
 use crate::wire::metadata::{Credential, CredentialInfo, CredentialState, Grant, ListCredentials};
 use std::collections::BTreeMap;
+use std::ops::BitOr;
 
 /// The size of a listed credential without the name of a directory, in bytes, beyond what [`PageBudget`] allows for.
 const INFO_BYTES: usize = 256;
@@ -45,13 +47,12 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
             Ok(())
         }
         Revoked::Rights { directory, principal, rights, time } => {
-            let origin = tx.get(ORIGINS, CredentialId::Grant(*directory, principal.clone()))?;
-            // These rights were granted again after the recovery.
-            if origin.is_some_and(|origin| origin.time > *time) {
-                return Ok(());
-            }
+            // Rights stay that were granted again after the recovery.
+            let mut parts = grants::by_origin(&tx.state, *directory, principal, *rights)?;
+            parts.retain(|(_, origin)| origin.as_ref().is_none_or(|origin| origin.time <= *time));
+            let Some(removed) = parts.into_iter().map(|(rights, _)| rights).reduce(BitOr::bitor) else { return Ok(()) };
             let (directory, principal) = (FileTarget::Inode(*directory), principal.clone());
-            match grant::change(tx, &ChangeGrant { directory, principal, added: Rights::NONE, removed: *rights }) {
+            match grant::change(tx, &ChangeGrant { directory, principal, added: Rights::NONE, removed }) {
                 // The restored state lacks the directory.
                 Ok(_) | Err(MetadataError::Refused(Refusal::NotFound)) => Ok(()),
                 Err(error) => Err(error),
@@ -88,7 +89,7 @@ impl Access<'_> {
             Some(CredentialId::Key(last)) => (Some(Some(*last)), Some(None), InodeId(0)),
             Some(CredentialId::Issuer(_) | CredentialId::Invitation(_)) => (None, Some(None), InodeId(0)),
             Some(CredentialId::AccessKey(last)) => (None, Some(Some(last)), InodeId(0)),
-            Some(CredentialId::Grant(last, _)) => (None, None, *last),
+            Some(CredentialId::Grant(last, ..)) => (None, None, *last),
         };
         keys.map(|after| page.add_keys(after)).transpose()?;
         page.add_issuers()?;
@@ -100,13 +101,17 @@ impl Access<'_> {
 }
 
 impl CredentialPage<'_> {
-    /// Adds a credential, unless an earlier page has it or this one is full.
     fn add(&mut self, credential: Credential, state: CredentialState) -> Result<(), StateError> {
-        let id = credential.id();
-        if self.is_full || self.after.as_ref() >= Some(&id) {
-            return Ok(());
+        let origin = if self.is_full { None } else { ORIGINS.get(self.view, credential.id())? };
+        self.add_with_origin(credential, state, origin);
+        Ok(())
+    }
+
+    /// Adds a credential, unless an earlier page has it or this one is full.
+    fn add_with_origin(&mut self, credential: Credential, state: CredentialState, origin: Option<OriginRecord>) {
+        if self.is_full || self.after >= Some(credential.id()) {
+            return;
         }
-        let origin = ORIGINS.get(self.view, id)?;
         let mut info = match origin {
             Some(origin) => {
                 CredentialInfo { credential, state, maker: origin.maker, made: Some(origin.made), host: origin.host }
@@ -122,7 +127,6 @@ impl CredentialPage<'_> {
         }
         self.is_full = !self.room.take(INFO_BYTES + name_bytes);
         self.credentials.extend((!self.is_full).then_some(info));
-        Ok(())
     }
 
     fn add_keys(&mut self, after: Option<KeyId>) -> Result<(), MetadataError> {
@@ -194,7 +198,10 @@ impl CredentialPage<'_> {
                 let is_removed = matches!(&principal, Principal::User(user)
                     if revocation::is_revoked(self.view, &Revoked::User(user.clone()))?);
                 let state = if is_removed { CredentialState::Revoked } else { CredentialState::Valid };
-                self.add(Credential::Grant(Grant { directory, name: name.clone(), principal, rights }), state)?;
+                for (rights, origin) in grants::by_origin(self.view, directory, &principal, rights)? {
+                    let grant = Grant { directory, name: name.clone(), principal: principal.clone(), rights };
+                    self.add_with_origin(Credential::Grant(grant), state, origin);
+                }
             }
         }
         Ok(())

@@ -2,13 +2,18 @@
 
 use super::{Access, Permit};
 use crate::id::{InodeId, SessionId};
+use crate::limit::CHECKED_INODES_MAX;
 use crate::meta::inode::{inodes, reservation};
 use crate::meta::session::{claim, lifetime};
 use crate::meta::state::{CLAIMS, SESSIONS};
 use crate::meta::table::MetadataError;
-use crate::model::{FileTarget, Lock, LockMode, Right, Rights, SetClaim};
+use crate::meta::tree::attribute;
+use crate::model::{FileTarget, ListEntry, Lock, LockMode, Right, Rights, SetClaim};
 use crate::name::FileName;
-use crate::wire::metadata::{ClaimInfo, FindConflict, FindUnlinked, ListClaims, ListSessions, SessionInfo};
+use crate::refusal::Refusal;
+use crate::wire::metadata::{
+    ClaimInfo, FindChanged, FindConflict, FindUnlinked, ListClaims, ListSessions, SessionInfo,
+};
 use std::time::Duration;
 
 /// A shared lock needs `read`, and an exclusive one `write`.
@@ -67,6 +72,24 @@ impl Access<'_> {
             visible.extend((!self.permit(&FileTarget::Inode(inode))?.rights.is_empty()).then_some(inode));
         }
         Ok(visible)
+    }
+
+    /// Returns those of the files that the caller cannot read with these revisions any more.
+    ///
+    /// # Errors
+    /// The request has too many files.
+    pub fn find_changed(&self, FindChanged { revisions }: &FindChanged) -> Result<Vec<InodeId>, MetadataError> {
+        if revisions.len() > CHECKED_INODES_MAX {
+            return Err(Refusal::TooLarge.into());
+        }
+        let mut changed = Vec::new();
+        for known in revisions {
+            let target = FileTarget::Inode(known.inode);
+            let is_current = self.permit(&target)?.rights.has(Right::Read)
+                && matches!(attribute::find_entry(self.view, &target)?, Some(ListEntry::File(file)) if file.revision() == *known);
+            changed.extend((!is_current).then_some(known.inode));
+        }
+        Ok(changed)
     }
 
     /// Returns the length of the lease of a session of the caller.

@@ -3,12 +3,12 @@
 //! A key is in one of three tables. The cluster renews those in `HOLDERS`. It only accepts those in `USED_KEYS`: they come from an
 //! authority outside, or from whoever knows an issuer, so they must not outlast a rotation. It refuses those in `WAITING_KEYS`.
 
-use super::revocation::is_revoked;
-use super::{event, host, origin, returned_lists};
+use super::revocation::{self, is_revoked};
+use super::{event, host, issuer, origin, returned_lists};
 use crate::id::{KeyId, Role};
 use crate::limit::WAITING_KEYS_MAX;
 use crate::meta::record::RecoveryRecord;
-use crate::meta::state::{HOLDERS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
+use crate::meta::state::{HOLDERS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
     AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin, Revoked,
@@ -28,6 +28,8 @@ pub struct PresentedKey {
     /// The authority itself has signed the certificate after this time. Absent if an issuer has signed it, whose word on that
     /// counts for nothing, and if the request was forwarded.
     pub signed_after: Option<WallTime>,
+    /// True if the certificate names a member of the metadata cluster.
+    pub is_member: bool,
 }
 
 /// Records the first use of a key. Returns false if the key has to wait for admission.
@@ -38,6 +40,8 @@ pub struct RecordKeyUse {
 }
 
 /// Like [`RecordKeyUse`], for a key that the recovery key has certified. The cluster renews its certificates from now on.
+///
+/// The key replaces that of its node or host. If the recovery key has certified that one later, this key is revoked instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRootKey {
     /// The key.
@@ -83,12 +87,13 @@ fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolde
 
 /// Returns true if a recovery may have lost what the cluster knew about an unknown key.
 fn needs_admission(view: &dyn StateReader, presented: &PresentedKey) -> Result<bool, StateError> {
-    match presented.holder.role {
-        Role::Client | Role::Admin | Role::Gateway | Role::Joiner => {
-            Ok(RECOVERY.get(view, ())?.is_some_and(|recovery| presented.signed_after < Some(recovery.at)))
-        }
-        Role::Metadata | Role::Storage | Role::Host => Ok(false),
-    }
+    let is_served_at_once = match presented.holder.role {
+        Role::Client | Role::Admin | Role::Gateway | Role::Joiner => false,
+        // Such a key has the rights of an administrator.
+        Role::Metadata => presented.is_member,
+        Role::Storage | Role::Host => true,
+    };
+    Ok(!is_served_at_once && RECOVERY.get(view, ())?.is_some_and(|recovery| presented.signed_after < Some(recovery.at)))
 }
 
 pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bool, MetadataError> {
@@ -105,7 +110,11 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
         }
         KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
     }
-    origin::set(tx, CredentialId::Key(*key), Maker::Unknown, tx.request.received)?;
+    let maker = match issuer::issuers(&tx.state)?.first() {
+        Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => Maker::Issuer(oldest.id),
+        _ => Maker::Unknown,
+    };
+    origin::set(tx, CredentialId::Key(*key), maker, tx.request.received)?;
     Ok(verdict == KeyVerdict::New)
 }
 
@@ -115,9 +124,16 @@ pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Res
         return record_use(tx, &RecordKeyUse { presented: presented.clone() });
     }
     let is_new = !HOLDERS.contains(&tx.state, *key)?;
+    let made = presented.signed_after.map_or(tx.request.received, |signed| signed.min(tx.request.received));
+    if is_new && is_replaced_later(&tx.state, holder, made)? {
+        if revocation::revoke(tx, &Revoked::Key(*key))? {
+            event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key: *key })?;
+        }
+        return Ok(false);
+    }
     host::record_holder(tx, &host::RecordHolder { key: *key, holder: holder.clone() })?;
     if is_new {
-        origin::set(tx, CredentialId::Key(*key), Maker::RecoveryKey, tx.request.received)?;
+        origin::set(tx, CredentialId::Key(*key), Maker::RecoveryKey, made)?;
         event::add(
             tx,
             tx.request.received,
@@ -125,6 +141,13 @@ pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Res
         )?;
     }
     Ok(true)
+}
+
+/// Returns true if the recovery key has certified the present key of a node or host after the time `signed`.
+fn is_replaced_later(view: &dyn StateReader, holder: &KeyHolder, signed: WallTime) -> Result<bool, StateError> {
+    let Some(present) = host::present_key(view, holder)? else { return Ok(false) };
+    let origin = ORIGINS.get(view, CredentialId::Key(present))?;
+    Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed))
 }
 
 pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> Result<bool, MetadataError> {
@@ -151,7 +174,7 @@ pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> R
 
 /// Lists a key for which an operator vouches. A cluster that signs certificates renews that of a user from now on.
 fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<(), StateError> {
-    if matches!(holder.role, Role::Client | Role::Admin) && !super::issuer::issuers(&tx.state)?.is_empty() {
+    if matches!(holder.role, Role::Client | Role::Admin) && !issuer::issuers(&tx.state)?.is_empty() {
         host::put_holder(tx, key, holder);
     } else {
         tx.delete(WAITING_KEYS, key);
@@ -174,10 +197,10 @@ pub fn set_recovery_admin(tx: &mut Transaction<'_>, admin: &RecoveryAdmin) -> Re
     Ok(())
 }
 
-/// Returns true if a key is revoked, or its user is removed.
+/// Returns true if a key has ended, or its user is removed.
 pub fn is_ended(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
     let is_user = matches!(holder.role, Role::Client | Role::Admin);
-    Ok(is_revoked(view, &Revoked::Key(key))? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
+    Ok(origin::has_key_ended(view, key)? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
 }
 
 /// Returns what the cluster waits for after a recovery.

@@ -217,6 +217,15 @@ pub fn record_holder(
     Ok(())
 }
 
+/// Returns the key that a host has now for itself, or for one of its nodes.
+pub fn present_key(view: &dyn StateReader, holder: &KeyHolder) -> Result<Option<KeyId>, StateError> {
+    let host = holder.host.clone().map(|name| HOSTS.get(view, name)).transpose()?.flatten();
+    Ok(host.and_then(|host| match holder.role {
+        Role::Host => host.key,
+        _ => host.nodes.get(&holder.node()?).copied(),
+    }))
+}
+
 /// Makes a key one whose certificates the cluster renews.
 pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
     tx.put(HOLDERS, key, holder);
@@ -311,9 +320,14 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
     Ok(())
 }
 
+/// Revokes the key of a node or host. It stays listed without a host, because other credentials may descend from it.
 fn retire_key(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), MetadataError> {
     revocation::revoke(tx, &Revoked::Key(key))?;
+    if tx.has(Behaviour::CredentialOrigins)
+        && let Some(holder) = tx.get(HOLDERS, key)?
+    {
+        tx.put(USED_KEYS, key, &KeyHolder { host: None, ..holder });
+    }
     tx.delete(HOLDERS, key);
-    origin::delete(tx, CredentialId::Key(key));
     Ok(())
 }

@@ -73,7 +73,7 @@ pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Re
     // A removed admin, or the thief of a key, must not come back with an invitation that was made in advance.
     if info.is_revoked
         || is_revoked(view, &Revoked::User(info.by.clone()))?
-        || is_revoked(view, &Revoked::Key(info.by_key))?
+        || origin::has_key_ended(view, info.by_key)?
     {
         return Err(JoinRefusal::Revoked.into());
     } else if info.expires <= now {

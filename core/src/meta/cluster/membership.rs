@@ -4,13 +4,13 @@ use super::{query, upgrade};
 use crate::build::Build;
 use crate::format::FormatLevel;
 use crate::id::{BootId, ClusterId, Incarnation, NodeId, NodeName, StoreId};
-use crate::limit::REPLICATION_MAX;
+use crate::limit::{CHANGED_MEMBERS_MAX, REPLICATION_MAX};
 use crate::location::{Domains, Location};
 use crate::maintenance;
 use crate::meta::record::{ClusterRecord, NodeRecord, SecretRecord};
-use crate::meta::state::{CLUSTER, NODES, SECRETS, Transaction};
+use crate::meta::state::{CLUSTER, EXCUSED_MEMBERS, NODES, SECRETS, Transaction};
 use crate::meta::table::MetadataError;
-use crate::model::{ChangeSettings, NodeMode, SetNodeMode};
+use crate::model::{ChangeSettings, ExcuseMembers, NodeMode, SetNodeMode};
 use crate::quorum::WriteQuorum;
 use crate::refusal::Refusal;
 use crate::settings::{ClusterSettings, SettingKey};
@@ -164,4 +164,16 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     }
     tx.put(NODES, node, &NodeRecord { mode, ..record });
     if joins_or_leaves { count_domains(tx) } else { Ok(()) }
+}
+
+/// Begins or ends the maintenance of metadata nodes, and returns all that are in maintenance.
+pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Result<Vec<NodeId>, MetadataError> {
+    let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
+    excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
+    excused.0.retain(|_, until| *until > tx.counters.time);
+    if excused.0.len() > CHANGED_MEMBERS_MAX {
+        return Err(Refusal::TooLarge.into());
+    }
+    tx.put(EXCUSED_MEMBERS, (), &excused);
+    Ok(excused.0.into_keys().collect())
 }

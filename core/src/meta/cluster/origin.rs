@@ -40,13 +40,22 @@ pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
     }
 }
 
-/// Returns true if the key that has made a credential is revoked, or its user is removed.
+/// Returns true if the key that has made a credential has ended, or its user is removed.
 pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
     match ORIGINS.get(view, id)?.map(|origin| origin.maker) {
-        Some(Maker::Key { key, name }) => {
-            Ok(is_revoked(view, &Revoked::Key(key))? || is_revoked(view, &Revoked::User(name))?)
-        }
-        Some(Maker::Unknown | Maker::RecoveryKey) | None => Ok(false),
+        Some(Maker::Key { key, name }) => Ok(has_key_ended(view, key)? || is_revoked(view, &Revoked::User(name))?),
+        Some(Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_)) | None => Ok(false),
+    }
+}
+
+/// Returns true if a key is revoked, or has ended with the issuer that has certified it. See [`Maker::Issuer`].
+pub fn has_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateError> {
+    if is_revoked(view, &Revoked::Key(key))? {
+        return Ok(true);
+    }
+    match ORIGINS.get(view, CredentialId::Key(key))?.map(|origin| origin.maker) {
+        Some(Maker::Issuer(issuer)) => is_revoked(view, &Revoked::Key(issuer)),
+        Some(Maker::Unknown | Maker::RecoveryKey | Maker::Key { .. }) | None => Ok(false),
     }
 }
 

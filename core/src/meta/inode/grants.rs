@@ -4,8 +4,8 @@ use super::mark;
 use crate::id::InodeId;
 use crate::limit::DIRECTORY_GRANTS_MAX;
 use crate::meta::cluster::{origin, revocation};
-use crate::meta::record::{DirectoryGrants, IndexedGrant};
-use crate::meta::state::{GRANTED_BY, GRANTED_TO, GRANTS, Transaction};
+use crate::meta::record::{DirectoryGrants, IndexedGrant, OriginRecord};
+use crate::meta::state::{GRANTED_BY, GRANTED_TO, GRANTS, ORIGINS, Transaction};
 use crate::meta::table::{MetadataError, RowScan, StateError, StateReader};
 use crate::model::{CredentialId, Principal, Revoked, Rights};
 use crate::refusal::Refusal;
@@ -67,13 +67,9 @@ fn record_change(
     before: Rights,
     after: Rights,
 ) -> Result<(), MetadataError> {
-    let id = CredentialId::Grant(directory, principal.clone());
-    if after.is_empty() {
-        origin::delete(tx, id);
-    } else if !after.without(before).is_empty() {
-        origin::set_to_caller(tx, id)?;
-    }
     let (rights, time) = (before.without(after), tx.counters.time);
+    origin_ids(directory, principal, rights).for_each(|id| origin::delete(tx, id));
+    origin_ids(directory, principal, after.without(before)).try_for_each(|id| origin::set_to_caller(tx, id))?;
     match principal {
         _ if rights.is_empty() => Ok(()),
         Principal::User(name) if revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? => Ok(()),
@@ -83,10 +79,34 @@ fn record_change(
     }
 }
 
+/// Returns the key of the origin of each of these rights.
+fn origin_ids(directory: InodeId, principal: &Principal, rights: Rights) -> impl Iterator<Item = CredentialId> {
+    rights.iter().map(move |right| CredentialId::Grant(directory, principal.clone(), right.into()))
+}
+
+/// Divides a grant into the rights that were granted together, each with its origin. They are in the order of [`Rights`].
+pub fn by_origin(
+    view: &dyn StateReader,
+    directory: InodeId,
+    principal: &Principal,
+    rights: Rights,
+) -> Result<Vec<(Rights, Option<OriginRecord>)>, StateError> {
+    let mut parts: Vec<(Rights, Option<OriginRecord>)> = Vec::new();
+    for (right, id) in rights.iter().zip(origin_ids(directory, principal, rights)) {
+        let origin = ORIGINS.get(view, id)?;
+        match parts.iter_mut().find(|(_, other)| *other == origin) {
+            Some((rights, _)) => *rights = *rights | right.into(),
+            None => parts.push((right.into(), origin)),
+        }
+    }
+    parts.sort_by_key(|(rights, _)| *rights);
+    Ok(parts)
+}
+
 /// Deletes the grants of a directory that is deleted for good.
 pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), StateError> {
-    for principal in on(&tx.state, directory)?.0.into_keys() {
-        origin::delete(tx, CredentialId::Grant(directory, principal.clone()));
+    for (principal, rights) in on(&tx.state, directory)?.0 {
+        origin_ids(directory, &principal, rights).for_each(|id| origin::delete(tx, id));
         remove_from_indexes(tx, directory, principal)?;
     }
     tx.delete(GRANTS, directory);

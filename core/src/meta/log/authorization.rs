@@ -20,6 +20,7 @@ impl Command {
             | Command::UncountCopies(_)
             | Command::ReserveIds(_)
             | Command::SetNodeMode(_)
+            | Command::ExcuseMembers(_)
             | Command::ConfirmPosition(_)
             | Command::DiscardChunks(_)
             | Command::GiveUpKeeper(_)
@@ -67,6 +68,7 @@ impl Command {
             Command::RemoveDirectory(request) => access.may_remove(request),
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
+            Command::ChangeOwner(change) => access.require(&change.target, Right::Write),
             Command::SetReplication(request) => access.may_set_replication(request),
             Command::SetKeeperCopies(request) => access.may_set_keeper_copies(request),
             Command::Purge(request) => access.may_purge(request),
@@ -109,7 +111,7 @@ impl Outcome {
             Outcome::CheckedCommit(committed) => permit.conceal_file(&mut committed.file),
             Outcome::DeleteFile(file) => permit.conceal_file(file),
             Outcome::MakeDirectory(directory) => permit.conceal_directory(directory),
-            Outcome::SetAttributes(entry) => permit.conceal(entry),
+            Outcome::SetAttributes(entry) | Outcome::ChangeOwner(entry) => permit.conceal(entry),
             Outcome::SetClaim(ClaimOutcome::Granted(file)) if permit.rights.is_empty() => *file = None,
             Outcome::SetClaim(ClaimOutcome::Granted(Some(file))) => permit.conceal_file(file),
             _ => {}

@@ -9,7 +9,7 @@
 //! Only the results of `once` commands are kept. These results and all commands contain no type of [`wire`](crate::wire).
 
 use crate::format::{Behaviour, FormatLevel};
-use crate::id::{Incarnation, InodeId, KeyId, SessionId};
+use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
 use crate::limit::{CLAIMED_FILES_MAX, FREED_PARTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX};
 use crate::meta::access::lost_claim::TakeClaims;
 use crate::meta::access::{bucket, bucket_setting, credential, grant, key, lost_claim, user};
@@ -52,14 +52,14 @@ use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
     AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
-    ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed,
-    CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
-    DirectoryInfo, EndSession, EventPlace, ExchangeNames, FileInfo, GivenUp, Home, ImportKeySecret, KeySecret,
-    ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion, OpenSession, PrivateKey,
-    Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey,
-    ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes, SetBucketLimit, SetClaim,
-    SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota, SetReplication,
-    SkipRevocationLists, StoredObject,
+    ChangeOwner, ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget,
+    Committed, CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects,
+    DeletionResult, DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, GivenUp, Home,
+    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion,
+    OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost,
+    RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes,
+    SetBucketLimit, SetClaim, SetIssuer, SetKeeperCopies, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
+    SetReplication, SkipRevocationLists, StoredObject,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -216,6 +216,8 @@ commands! {
     once       AdmitKey        => bool,            key_admission::admit;
     repeatable SkipRevocationLists => (),          returned_lists::skip;
     repeatable SetKeyHost      => (),              origin::set_own_host;
+    once       ChangeOwner     => ListEntry,       attribute::change_owner;
+    repeatable ExcuseMembers   => Vec<NodeId>,     membership::excuse_members;
     [TRIAL]
     once       SetNote         => u64,             user::set_note;
 }
@@ -411,9 +413,9 @@ impl fmt::Display for Command {
                 write!(f, "set the copies of {keeper:?} to {copies:?}")
             }
             Command::GiveUpKeeper(GiveUpKeeper { request, .. }) => write!(f, "give up {:?}", request.keeper),
-            Command::SetAttributes(request) => {
-                write!(f, "set attributes of {}", request.target)
-            }
+            Command::SetAttributes(request) => write!(f, "set attributes of {}", request.target),
+            Command::ChangeOwner(request) => write!(f, "change the owner of {}", request.target),
+            Command::ExcuseMembers(ExcuseMembers { nodes, .. }) => write!(f, "set the maintenance of {nodes:?}"),
             Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
             Command::DiscardChunks(_) => write!(f, "discard unknown chunks"),
             Command::CheckedRevokeKey(CheckedRevokeKey { key, .. }) => write!(f, "revoke key {key}"),

@@ -119,6 +119,8 @@ impl Command {
             | Command::RecordRevocations(_)
             | Command::RecordEvents(_)
             | Command::SetAttributes(_)
+            | Command::ChangeOwner(_)
+            | Command::ExcuseMembers(_)
             | Command::OpenSession(_)
             | Command::EndSession(_)
             | Command::SetClaim(_)

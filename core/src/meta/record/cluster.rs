@@ -9,6 +9,7 @@ use crate::model::{CopyReason, NodeMode, Signer};
 use crate::settings::ClusterSettings;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -28,6 +29,10 @@ pub struct ClusterRecord {
     /// The formats that the cluster uses.
     pub level: FormatLevel,
 }
+
+/// The end of the maintenance of each metadata node that has one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExcusedMembers(pub BTreeMap<NodeId, ClusterTime>);
 
 /// The record of a storage node that has registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

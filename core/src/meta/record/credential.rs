@@ -2,7 +2,7 @@
 
 use crate::id::{InodeId, KeyId, NodeId};
 use crate::meta::table::Key;
-use crate::model::{CredentialId, Maker, Principal};
+use crate::model::{CredentialId, Maker, Principal, Rights};
 use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub struct OriginRecord {
     /// Who has made it.
     pub maker: Maker,
-    /// When it was made, by the clock of the leader. The maker cannot choose this time.
+    /// When it was made, by the clock of the leader. Only the recovery key can choose an earlier time: that of its signature.
     pub made: WallTime,
     /// The same in cluster time, which every recovery advances.
     pub time: ClusterTime,
@@ -49,7 +49,9 @@ impl Key for CredentialId {
             CredentialId::Issuer(id) => (1_u64, *id).write(key),
             CredentialId::Invitation(id) => (2_u64, *id).write(key),
             CredentialId::AccessKey(id) => (3_u64, id.as_str().to_owned()).write(key),
-            CredentialId::Grant(directory, principal) => (4_u64, *directory, principal.clone()).write(key),
+            CredentialId::Grant(directory, principal, rights) => {
+                (4_u64, *directory, (principal.clone(), u64::from(rights.0))).write(key);
+            }
         }
     }
 
@@ -59,7 +61,10 @@ impl Key for CredentialId {
             1 => KeyId::read(key).map(CredentialId::Issuer),
             2 => KeyId::read(key).map(CredentialId::Invitation),
             3 => String::read(key)?.try_into().ok().map(CredentialId::AccessKey),
-            4 => Some(CredentialId::Grant(InodeId::read(key)?, Principal::read(key)?)),
+            4 => {
+                let (directory, principal, rights) = <(InodeId, Principal, u64)>::read(key)?;
+                Some(CredentialId::Grant(directory, principal, Rights(rights.try_into().ok()?)))
+            }
             _ => None,
         }
     }

@@ -7,10 +7,11 @@ use crate::format::FormatLevel;
 use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
 use crate::meta::record::{
     AccessKeyRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord, Counters,
-    DirectoryGrants, EntryTarget, ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord,
-    IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord,
-    NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestRecord, Resource,
-    SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, UserRecord,
+    DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord, FileClaims, FormerName, FreedBlob, GroupRecord,
+    HostRecord, IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion,
+    MultipartRecord, NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
+    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
+    UploadRecord, UserRecord,
 };
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
@@ -233,6 +234,8 @@ tables! {
     0x88 RECOVERY: Table<(), RecoveryRecord> => Recovery;
     /// The lost keys of metadata nodes whose signatures still count.
     0x89 REPLACED_SIGNERS: Table<(), ReplacedSigners> => ReplacedSigners;
+    /// The metadata nodes that may be away for maintenance.
+    0x8A EXCUSED_MEMBERS: Table<(), ExcusedMembers> => ExcusedMembers;
 }
 
 macro_rules! versions {
@@ -259,6 +262,7 @@ versions! {
     DirectoryGrants: 1;
     EntryTarget: 1;
     Event: 1;
+    ExcusedMembers: 1;
     FileClaims: 1;
     FormerName: 1;
     HostRecord: 1;

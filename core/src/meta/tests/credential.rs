@@ -15,7 +15,8 @@ fn key(number: u8) -> KeyId {
 }
 
 fn presented(number: u8, role: Role, name: &str) -> PresentedKey {
-    PresentedKey { key: key(number), holder: KeyHolder { role, name: name.into(), host: None }, signed_after: None }
+    let holder = KeyHolder { role, name: name.into(), host: None };
+    PresentedKey { key: key(number), holder, signed_after: None, is_member: false }
 }
 
 /// A cluster with an issuer, the administrator `root`, and the user `alice`.
@@ -29,7 +30,7 @@ fn founded() -> Machine {
 
 impl Machine {
     fn caller_with(&self, sender: u8) -> Caller {
-        let holder = HOLDERS.get(&self.state, key(sender)).unwrap().unwrap();
+        let holder = [HOLDERS, USED_KEYS].iter().find_map(|keys| keys.get(&self.state, key(sender)).unwrap()).unwrap();
         Caller::of(holder.role, &holder.name).with_key(key(sender))
     }
 
@@ -318,4 +319,46 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
     machine.tamper(|state| COUNTERS.put(state, (), &half_full));
     assert_eq!(revoke_new_key(&mut machine), half_full.revocations);
     machine.revoke_with(ROOT, 9);
+}
+
+#[test]
+fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
+    let mut machine = robbed();
+    machine.wait(1000);
+    machine.change_rights(ROOT, "list,read,write", "");
+    let descent =
+        Descent { ancestor: Ancestor::Key(key(2)), made_since: Some(START), caller: key(ROOT), running: [].into() };
+    let rights = descent.plan(&machine.credentials()).into_iter().filter_map(|found| match found.info.credential {
+        Credential::Grant(grant) => Some((grant.rights.to_string(), found.fate)),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(rights), [("read".to_owned(), Fate::EndsByTime)]);
+}
+
+#[test]
+fn descent_continues_through_a_machine_that_has_left() {
+    let mut machine = founded();
+    machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
+    machine.bring_in(2, 10, InvitedRole::Metadata, &[(Role::Metadata, 11)]);
+    machine.change_rights(11, "read", "");
+    machine.once(RemoveHost { name: "oak".into() }).unwrap();
+    assert_eq!(machine.plan(Ancestor::Key(key(2)), Some(0), ROOT), [("grant".to_owned(), Fate::EndsByTime)].into());
+    assert!(machine.plan(Ancestor::Host("oak".into()), Some(0), ROOT).is_empty(), "another host can get this name");
+}
+
+#[test]
+fn a_rotation_ends_a_forged_key_with_its_access_keys_and_invitations() {
+    let mut machine = founded();
+    machine.once_with(ROOT, issuer(201)).unwrap();
+    machine.apply(RecordKeyUse { presented: presented(5, Role::Admin, "root") }).unwrap();
+    let signers = [(5, "forged"), (ROOT, "kept")].map(|(by, id)| machine.access_key_with(by, id));
+    machine.invite_with(5, 50, InvitedRole::Gateway);
+    machine.bring_in(5, 3, InvitedRole::Admin("ghost".into()), &[]);
+    assert_eq!(machine.plan(Ancestor::Key(key(200)), Some(0), ROOT)["admin ghost"], Fate::EndsByTime);
+    assert!(machine.accepts(&signers[0]));
+
+    machine.apply(RevokeIssuers { before: key(201) }).unwrap();
+    assert_eq!(signers.map(|signer| machine.accepts(&signer)), [false, true]);
+    assert_eq!(query(valid_invitation(&machine.state, key(50), START)), Err(JoinRefusal::Revoked.into()));
+    assert_eq!(machine.state_of(5), Some(CredentialState::Revoked));
 }

@@ -6,7 +6,7 @@ use crate::meta::inode::{description, inodes, retention, version};
 use crate::meta::record::InodeBody;
 use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateReader};
-use crate::model::{FileInfo, FileTarget, HEADER_ATTRIBUTE, ListEntry, METADATA_ATTRIBUTE, SetAttributes};
+use crate::model::{ChangeOwner, FileInfo, FileTarget, HEADER_ATTRIBUTE, ListEntry, METADATA_ATTRIBUTE, SetAttributes};
 use crate::refusal::Refusal;
 
 /// Returns the file or directory that a request names, if there is one.
@@ -60,4 +60,11 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
     record.touch(tx.request.time);
     inodes::put(tx, id, &record)?;
     Ok(description::entry(id, name, record))
+}
+
+/// Changes the user or the group of a file or directory.
+pub fn change_owner(tx: &mut Transaction<'_>, request: &ChangeOwner) -> Result<ListEntry, MetadataError> {
+    let (.., record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
+    let change = request.completed(record.attributes.owner);
+    set(tx, &SetAttributes { target: request.target.clone(), change, extended: None })
 }

@@ -77,6 +77,14 @@ pub fn list_quotas(
     Ok(QuotaPage { quotas, next: last.filter(|_| rows.len() == LIST_PAGE_MAX) })
 }
 
+/// Returns the quota of the root, if it has one.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateError> {
+    QUOTAS.get(view, InodeId::ROOT)?.map(|quota| describe(view, InodeId::ROOT, quota)).transpose()
+}
+
 /// Returns what applies to writes to a file or below a directory, or `None` if it does not exist.
 ///
 /// # Errors

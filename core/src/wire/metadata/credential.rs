@@ -29,7 +29,7 @@ pub enum Credential {
     Invitation(InvitationInfo),
     /// An access key for S3.
     AccessKey(AccessKeyInfo),
-    /// The rights of a user or group on a directory.
+    /// The rights of a user or group on a directory that were granted together.
     Grant(Grant),
 }
 
@@ -54,7 +54,7 @@ impl Credential {
             Credential::Issuer { key, .. } => CredentialId::Issuer(*key),
             Credential::Invitation(info) => CredentialId::Invitation(info.key),
             Credential::AccessKey(info) => CredentialId::AccessKey(info.id.clone()),
-            Credential::Grant(grant) => CredentialId::Grant(grant.directory, grant.principal.clone()),
+            Credential::Grant(grant) => CredentialId::Grant(grant.directory, grant.principal.clone(), grant.rights),
         }
     }
 

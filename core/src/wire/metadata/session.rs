@@ -1,7 +1,7 @@
 //! Requests about sessions and locks that change no metadata.
 
 use super::{FileInfo, Lock};
-use crate::id::{InodeId, SessionId};
+use crate::id::{InodeId, Revision, SessionId};
 use crate::name::FileName;
 use crate::time::FileTime;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,13 @@ pub struct FindConflict {
 pub struct FindUnlinked {
     /// At most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
     pub inodes: Vec<InodeId>,
+}
+
+/// Asks which of some files have other bytes now. The reply also has those that are gone, or that the caller may not read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FindChanged {
+    /// The known revisions of at most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
+    pub revisions: Vec<Revision>,
 }
 
 /// Lists the next sessions, by id. The reply is empty if there are no more.

@@ -1,6 +1,6 @@
 //! Requests about usage and quotas. None of them reads the tree below a directory, except [`CheckUsage`].
 
-use super::{FileTarget, Quota, QuotaKind};
+use super::{FileTarget, Quota, QuotaExcess, QuotaKind};
 use crate::format::Added;
 use crate::id::InodeId;
 use crate::limit::QUOTA_NEARLY_FULL_PERCENT;
@@ -187,6 +187,15 @@ impl QuotaInfo {
     #[must_use]
     pub fn room(&self, kind: QuotaKind) -> Option<u64> {
         Some(self.quota.limit(kind)?.saturating_sub(self.taken(kind)))
+    }
+
+    /// Returns the refusal of the smallest new file, if a limit is used up. Reservations do not count, because they pass.
+    #[must_use]
+    pub fn exhausted(self) -> Option<QuotaExcess> {
+        let is_used_up = |kind| self.quota.limit(kind).filter(|limit| self.used.of(kind) >= *limit);
+        let (kind, limit) = QuotaKind::ALL.into_iter().find_map(|kind| Some((kind, is_used_up(kind)?)))?;
+        let (used, reserved) = (self.used.of(kind), self.reserved.of(kind));
+        Some(QuotaExcess { inode: self.inode, directory: self.directory, kind, limit, used, reserved, needed: 1 })
     }
 
     /// Returns how much of the fuller limit is used or reserved, in percent. A limit of zero is full.

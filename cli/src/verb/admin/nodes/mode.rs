@@ -14,6 +14,7 @@ use dfs_client::{Client, DrainProgress, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::repair::WaitReason;
+use dfs_core::time::ClusterTime;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileAtRisk, FileKind, Health, NodeMode, StorageNodeInfo};
 use std::collections::BTreeSet;
@@ -190,6 +191,9 @@ impl MaintenanceArgs {
                     .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
             }
             if self.cancel {
+                if !members.is_empty() {
+                    client.admin().excuse_members(members, ClusterTime(0)).await?;
+                }
                 return activate(client, &names_of(&nodes)).await;
             }
             self.begin(client, &ids_of(&nodes), &members).await?;
@@ -197,7 +201,7 @@ impl MaintenanceArgs {
                 note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
             }
             for member in members.into_iter().map(NodeName::metadata) {
-                note(format_args!("{member} may be away; stop no other metadata node until it is back"));
+                note(format_args!("{member} may be away; stop no other metadata node until this maintenance ends"));
             }
             Ok(())
         })
@@ -227,6 +231,9 @@ impl MaintenanceArgs {
         let until = client.admin().status().await?.cluster_time.plus(self.time);
         for node in nodes {
             client.admin().set_node_mode(*node, NodeMode::Maintenance { until }).await?;
+        }
+        if !members.is_empty() {
+            client.admin().excuse_members(members.iter().copied(), until).await?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use dfs_client::cluster::ClusterFile;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::Maker;
 use dfs_transport::address::HostAddress;
 use dfs_transport::key::OwnKey;
 use dfs_transport::world::World;
@@ -137,7 +138,7 @@ impl RotateArgs {
             check_renewable(&client).await?;
         }
         let issuer = root.new_issuer(world, &client).await?;
-        let late = client.joining().rotate(&issuer).await;
+        let (before, late) = (client.admin().credentials().await?, client.joining().rotate(&issuer).await);
         client.close().await;
         let late = late?;
         if !late.is_empty() {
@@ -148,6 +149,13 @@ impl RotateArgs {
             .hint("see `dfs-cli status`, and run this again"));
         }
         note(format_args!("the cluster signs with the key {}, and the earlier ones are revoked", issuer.id));
+        for info in before.iter().filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended()) {
+            let Some((key, holder)) = info.credential.held_key() else { continue };
+            note(format_args!(
+                "key {key} of {holder} has ended, with its invitations and access keys: the cluster has no record of making it. \
+                 `dfs-cli certs revoke {key}` lists what else it has made"
+            ));
+        }
         Ok(())
     }
 }

@@ -25,6 +25,35 @@ impl Machine {
     }
 }
 
+/// Returns the first use of a key for the number 1 of a role on the host `oak`, which was certified `age` milliseconds before.
+fn root_key(id: u8, role: Role, age: u64) -> RecordRootKey {
+    let holder = KeyHolder { role, name: "1".into(), host: Some("oak".into()) };
+    let signed_after = Some(WallTime(START.0 - age));
+    RecordRootKey { presented: PresentedKey { key: key(id), holder, signed_after, is_member: true } }
+}
+
+#[test]
+fn a_key_that_was_replaced_before_its_first_use_is_revoked_and_replaces_nothing() {
+    use CredentialState::{Revoked as Ended, Valid};
+    for role in [Role::Metadata, Role::Storage, Role::Host] {
+        let mut machine = founded();
+        let uses = [(14, 9000), (34, 1000), (24, 5000)].map(|(id, age)| machine.apply(root_key(id, role, age)));
+        assert_eq!(uses, [Ok(true), Ok(true), Ok(false)]);
+        assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [Ended, Valid]);
+        assert!(is_revoked(&machine.state, &Revoked::Key(key(24))).unwrap());
+    }
+}
+
+#[test]
+fn an_unknown_key_of_a_metadata_node_waits_until_the_node_is_a_member() {
+    let mut machine = founded();
+    recover(&mut machine, AT);
+    let ghost = presented(3, Role::Metadata, "4");
+    assert_eq!(machine.use_key(&ghost), Ok(false));
+    assert_eq!(machine.use_key(&PresentedKey { is_member: true, ..ghost }), Ok(true));
+    assert_eq!(admission_waits(&machine.state).unwrap().keys, 0);
+}
+
 #[test]
 fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_given_up() {
     let mut machine = founded();
@@ -126,9 +155,7 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
 fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all_nodes_have_others() {
     let mut machine = founded();
     for id in [14, 34] {
-        let holder = KeyHolder { role: Role::Metadata, name: "1".into(), host: Some("oak".into()) };
-        let presented = PresentedKey { key: key(id), holder, signed_after: None };
-        machine.apply(RecordRootKey { presented }).unwrap();
+        machine.apply(root_key(id, Role::Metadata, 0)).unwrap();
     }
     assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [CredentialState::Revoked, CredentialState::Valid]);
     machine.report_list(1, 1);

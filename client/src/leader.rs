@@ -8,15 +8,15 @@ use dfs_core::limit::{CLUSTER_TIME_KEPT_MS, METADATA_ATTEMPT_MS, METADATA_WORK_M
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
-use dfs_core::wire::metadata::{
-    ForwardRequest, LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer,
-};
+use dfs_core::wire::metadata::{LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer};
 use dfs_transport::address::HostAddress;
+use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
 use dfs_transport::endpoint::Endpoint;
 use dfs_transport::exchange::CallError;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Scope, Stopwatch};
+use futures_util::future::{BoxFuture, FutureExt};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,49 +73,62 @@ impl LeaderClient {
 
     /// Sends a request to the metadata leader, and retries until the timeout from [`ClientSettings`]. Errors name the
     /// `subject`.
-    pub(crate) async fn ask<R: Request>(&self, request: &R, subject: Subject<'_>) -> Result<R::Reply, ClientError> {
-        let began = self.scope.stopwatch();
-        let patience = |cause: &CallError| self.patience(cause);
-        let reply = match &self.signer {
-            None => self.leader.call(request, patience).await,
-            Some(signer) => {
-                let signed = ServeSigned { signer: signer.clone(), request: ForwardRequest::new(request) };
-                self.leader.call_enclosed(&signed, patience).await
-            }
-        };
-        reply.map_err(|cause| self.error(cause, subject, &began))
+    pub(crate) fn ask<'a, R: Request>(
+        &'a self,
+        request: &R,
+        subject: Subject<'a>,
+    ) -> impl Future<Output = Result<R::Reply, ClientError>> + use<'a, R> {
+        self.ask_encoded(EncodedRequest::new(request), subject, None).map(decode)
     }
 
     /// Like [`LeaderClient::ask`], for a change. No try of it begins after the [`Waiter`] has gone.
-    pub(crate) async fn ask_change<R>(
-        &self,
+    pub(crate) fn ask_change<'a, R>(
+        &'a self,
         request: &Once<R>,
-        subject: Subject<'_>,
-    ) -> Result<<Once<R> as Request>::Reply, ClientError>
+        subject: Subject<'a>,
+    ) -> impl Future<Output = Result<<Once<R> as Request>::Reply, ClientError>> + use<'a, R>
     where
         Once<R>: Request,
     {
-        let (Some(signer), Some(waiter)) = (&self.signer, &self.waiter) else {
-            return self.ask(request, subject).await;
-        };
-        let began = self.scope.stopwatch();
-        let signed = ServeSigned { signer: signer.clone(), request: ForwardRequest::new(request) };
-        let reply = while_waiting(waiter.as_ref(), Box::pin(self.call_awaited(signed, &began))).await;
-        reply.ok_or(ClientError::Abandoned)?.map_err(|cause| self.error(cause, subject, &began))
+        self.ask_encoded(EncodedRequest::new(request), subject, self.waiter.as_deref()).map(decode)
+    }
+
+    fn ask_encoded<'a>(
+        &'a self,
+        request: EncodedRequest,
+        subject: Subject<'a>,
+        waiter: Option<&'a dyn Waiter>,
+    ) -> BoxFuture<'a, Result<ReceivedMessage, ClientError>> {
+        Box::pin(async move {
+            let began = self.scope.stopwatch();
+            let signed = self.signer.clone().map(|signer| ServeSigned { signer, request: request.enclosed() });
+            let reply = match (signed, waiter) {
+                (None, _) => self.call(request).await,
+                (Some(signed), None) => self.call(EncodedRequest::new(&signed)).await,
+                (Some(signed), Some(waiter)) => {
+                    let awaited = while_waiting(waiter, Box::pin(self.call_awaited(signed, &began)));
+                    awaited.await.ok_or(ClientError::Abandoned)?
+                }
+            };
+            reply.map_err(|cause| self.error(cause, subject, &began))
+        })
+    }
+
+    async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
+        self.leader.call_encoded(&request, &|cause| self.patience(cause)).await
     }
 
     /// Sends a change until the leader finds it recent. The caller looks at the waiter before each step of this future.
-    async fn call_awaited<T: DeserializeOwned>(&self, signed: ServeSigned, began: &Stopwatch) -> Result<T, CallError> {
-        let patience = |cause: &CallError| self.patience(cause);
+    async fn call_awaited(&self, signed: ServeSigned, began: &Stopwatch) -> Result<ReceivedMessage, CallError> {
         let mut awaited = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
         loop {
-            match self.leader.call_enclosed(&awaited, patience).await {
+            match self.call(EncodedRequest::new(&awaited)).await {
                 Err(CallError::Refused(Refusal::Late { now })) if began.elapsed() < self.settings.operation_timeout => {
                     (awaited.seen, *self.time.of_leader.lock()) = (now, now);
                 }
                 // The leader is of release 0.1.0.
                 Err(CallError::Refused(Refusal::UnknownMethod)) => {
-                    return self.leader.call_enclosed(&awaited.signed, patience).await;
+                    return self.call(EncodedRequest::new(&awaited.signed)).await;
                 }
                 reply => return reply,
             }
@@ -171,7 +184,7 @@ impl LeaderClient {
     /// Asks any one metadata node which node is the leader.
     pub(crate) async fn who_leads(&self) -> Result<Leadership, ClientError> {
         let began = self.scope.stopwatch();
-        let leadership = self.leader.who_leads(|cause| self.patience(cause)).await;
+        let leadership = self.leader.who_leads(&|cause| self.patience(cause)).await;
         leadership.map_err(|cause| self.error(cause, Subject::Cluster, &began))
     }
 
@@ -196,4 +209,8 @@ impl LeaderClient {
             cause => ClientError::Unreachable { tried: self.leader.seeds().to_vec(), cause },
         }
     }
+}
+
+fn decode<T: DeserializeOwned>(reply: Result<ReceivedMessage, ClientError>) -> Result<T, ClientError> {
+    reply?.decode().map_err(|_| ClientError::InvalidReply("it cannot be decoded"))
 }

@@ -28,6 +28,7 @@ mod network;
 mod own_member;
 mod participation;
 mod pending_write;
+mod query;
 mod reader;
 mod rebuild;
 mod recovery;

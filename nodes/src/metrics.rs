@@ -8,7 +8,7 @@ mod quota;
 mod snapshot;
 
 use crate::parts::{NodeParts, RoleParts};
-use dfs_actors::metadata::namespace::NamespaceArguments;
+use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_actors::storage::heartbeat::HeartbeatMeter;
 use dfs_actors::storage::storage_node::StorageNode;
 use dfs_core::id::{NodeName, Role};
@@ -197,7 +197,7 @@ fn raft(metrics: &mut MetricsSnapshot, raft: &RaftHandle) {
 
 /// Adds the metrics about the whole cluster. Called only on the leader. Adds nothing if the leader cannot provide
 /// them within [`OVERVIEW_WITHIN`].
-async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceArguments) {
+async fn cluster(metrics: &mut MetricsSnapshot, namespace: &NamespaceServer) {
     let Ok(cluster) = namespace.overview(Instant::now() + OVERVIEW_WITHIN).await else { return };
     let (alive, suspect, dead) = (cluster.storage_alive, cluster.storage_suspect, cluster.storage_dead);
     let unknown = cluster.storage_nodes.saturating_sub(alive + suspect + dead);

@@ -6,7 +6,7 @@ use crate::settings::{NodeSettings, RoleSettings};
 use crate::tree;
 use dfs_actors::metadata::event_log::EventLog;
 use dfs_actors::metadata::key_gate::KeyGate;
-use dfs_actors::metadata::namespace::{IdPool, NamespaceArguments};
+use dfs_actors::metadata::namespace::{IdPool, NamespaceServer};
 use dfs_actors::metadata::node_watcher::{BackupNodes, FreedSpace, WatcherHandle};
 use dfs_actors::metadata::repair_scheduler::RepairHandle;
 use dfs_actors::metadata::revocation_follower::RevocationFollower;
@@ -214,7 +214,7 @@ impl Opening<'_> {
         let (peers, levels) = (endpoint.peers(), level.supported());
         let open = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
         let raft = RaftEngine::open(open).await?;
-        Ok(RoleParts::Metadata(NamespaceArguments {
+        Ok(RoleParts::Metadata(NamespaceServer {
             scope: world.scope.clone(),
             revocations: RevocationFollower::new(raft.clone(), endpoint.clone()),
             keys: KeyGate::new(raft.clone(), endpoint.clone()),

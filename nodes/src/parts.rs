@@ -2,7 +2,7 @@
 
 use crate::environment::Machine;
 use crate::process;
-use dfs_actors::metadata::namespace::NamespaceArguments;
+use dfs_actors::metadata::namespace::NamespaceServer;
 use dfs_actors::runtime::listener::Gate;
 use dfs_actors::runtime::meter::{Meter, MethodReport};
 use dfs_actors::runtime::supervisor::TreeStatus;
@@ -46,7 +46,7 @@ pub struct NodeParts {
 /// The components that only metadata nodes or only storage nodes have.
 #[allow(clippy::large_enum_variant, reason = "each node has one")]
 pub enum RoleParts {
-    Metadata(NamespaceArguments),
+    Metadata(NamespaceServer),
     Storage(HeartbeatArguments, BackupArguments),
 }
 

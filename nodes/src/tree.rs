@@ -3,7 +3,7 @@
 
 use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
-use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceArguments, NamespaceMessage};
+use dfs_actors::metadata::namespace::{self, NamespaceActor, NamespaceMessage, NamespaceServer};
 use dfs_actors::metadata::node_watcher::{self, NodeWatcher, WatcherArguments};
 use dfs_actors::metadata::raft_actor::{self, RaftActor, RaftArguments, RaftMessage};
 use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
@@ -48,10 +48,10 @@ pub fn of(parts: &Arc<NodeParts>) -> Tree {
 /// 7. `LifecycleActor`: lets objects in buckets expire; no other actor needs it;
 /// 8. `RenewalActor`, if the cluster signs certificates;
 /// 9. `MetricsActor`, if the Prometheus endpoint is on: no other actor needs it.
-fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceArguments) -> Vec<Child> {
+fn metadata(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<Child> {
     let (raft_seat, namespace_seat) = (Seat::<RaftMessage>::new(), Seat::<NamespaceMessage>::new());
     let (watcher_seat, repair_seat) = (namespace.watcher.0.clone(), namespace.repair.seat.clone());
-    let NamespaceArguments { scope, raft, repair, events, entropy, .. } = namespace.clone();
+    let NamespaceServer { scope, raft, repair, events, entropy, .. } = namespace.clone();
     let (endpoint, revocations) = (parts.endpoint.clone(), namespace.revocations.clone());
     let keys = namespace.keys.clone();
     let raft_arguments = RaftArguments { scope: scope.clone(), raft: raft.clone(), endpoint, revocations, keys };

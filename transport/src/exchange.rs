@@ -22,10 +22,12 @@ pub(crate) use timer::WaitLimits;
 pub use crate::peers::unreachable::{CertificateFault, UnreachableReason};
 
 use crate::connection::PeerConnection;
+use crate::encoded::{EncodedMessage, MessageEncoder, ReceivedMessage};
 use crate::frame::FrameKind;
 use bytes::Bytes;
 use dfs_core::format::FormatLevel;
 use dfs_core::refusal::Refusal;
+use futures_util::future::BoxFuture;
 use receive::decode_refusal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -137,16 +139,24 @@ impl Exchange {
     ///
     /// # Errors
     /// The same as those of [`ReceiveHalf::receive_message`].
-    pub async fn receive_message<T: DeserializeOwned>(&mut self) -> Result<T, CallError> {
-        self.receive.receive_message().await
+    pub fn receive_message<T: DeserializeOwned>(&mut self) -> impl Future<Output = Result<T, CallError>> {
+        self.receive.receive_message()
     }
 
     /// Receives the next message, or returns `None` if the peer has finished sending.
     ///
     /// # Errors
     /// The same as those of [`ReceiveHalf::receive_message`].
-    pub async fn receive_message_or_end<T: DeserializeOwned>(&mut self) -> Result<Option<T>, CallError> {
-        self.receive.receive_message_or_end().await
+    pub fn receive_message_or_end<T: DeserializeOwned>(
+        &mut self,
+    ) -> impl Future<Output = Result<Option<T>, CallError>> {
+        self.receive.receive_message_or_end()
+    }
+
+    /// Ends the sending direction, and receives the reply.
+    pub(crate) async fn into_reply(mut self) -> Result<ReceivedMessage, CallError> {
+        self.finish().await?;
+        self.receive.receive_encoded().await?.ok_or(CallError::Broken)
     }
 
     /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message header.
@@ -178,9 +188,30 @@ impl Exchange {
     ///
     /// # Errors
     /// The same as those of [`Exchange::send_message`].
-    pub async fn reply<T: Serialize>(mut self, message: &T) -> Result<(), CallError> {
-        self.send_message(message).await?;
-        self.finish().await
+    pub fn reply<T: Serialize>(self, message: &T) -> BoxFuture<'static, Result<(), CallError>> {
+        let encoded = self.encoder().encode(message);
+        self.reply_encoded(encoded)
+    }
+
+    /// Returns the encoder for [`Exchange::reply_encoded`].
+    #[must_use]
+    pub fn encoder(&self) -> MessageEncoder {
+        self.send.encoder()
+    }
+
+    /// Like [`Exchange::reply`] for a message, and like [`Exchange::refuse`] for a refusal.
+    pub fn reply_encoded(
+        mut self,
+        reply: Result<EncodedMessage, Refusal>,
+    ) -> BoxFuture<'static, Result<(), CallError>> {
+        Box::pin(async move {
+            let sent = match reply {
+                Ok(EncodedMessage(message)) => self.send.send_encoded(message).await,
+                Err(refusal) => return self.refuse(refusal).await,
+            };
+            self.or_refusal(sent).await?;
+            self.finish().await
+        })
     }
 
     /// Waits for `work`, and meanwhile sends keep-alives, so that the peer does not give up. See

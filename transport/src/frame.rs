@@ -125,6 +125,7 @@ impl FrameHeader {
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
+#[cfg(test)]
 pub(crate) fn encode_request<T: Serialize>(header: RequestHeader, message: &T, max: usize) -> Result<Bytes, Refusal> {
     set_header(serialize::<REQUEST_HEADER_BYTES, T>(message), max, |length| RequestHeader { length, ..header }.encode())
 }
@@ -151,14 +152,14 @@ pub(crate) fn encode_message<T: Serialize>(level: FormatLevel, message: &T, max:
 }
 
 /// Encodes a message after `N` bytes for its header, so that both leave in one packet.
-fn serialize<const N: usize, T: Serialize>(message: &T) -> Vec<u8> {
+pub(crate) fn serialize<const N: usize, T: Serialize>(message: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES_MAX);
     bytes.resize(N, 0);
     postcard::to_extend(message, bytes).expect("every protocol type has a postcard encoding")
 }
 
 /// Fills in the first `N` bytes. `header` creates them from the length of the message.
-fn set_header<const N: usize>(
+pub(crate) fn set_header<const N: usize>(
     mut bytes: Vec<u8>,
     max: usize,
     header: impl FnOnce(u32) -> [u8; N],

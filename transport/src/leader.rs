@@ -7,6 +7,7 @@
 //! this module tries to connect to the leader in the background.
 
 use crate::address::HostAddress;
+use crate::encoded::{EncodedRequest, ReceivedMessage, decode_reply};
 use crate::endpoint::Endpoint;
 use crate::exchange::CallError;
 use crate::lock::Mutex;
@@ -16,9 +17,9 @@ use dfs_core::id::Role;
 use dfs_core::leader::{LeaderSearch, MetadataNode};
 use dfs_core::limit::{LEADER_BACKOFF, METADATA_ATTEMPT_MS};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{ForwardRequest, Leadership, WhoLeads};
+use dfs_core::wire::metadata::{Leadership, WhoLeads};
 use dfs_core::wire::{NodeAddress, Request, Service};
-use serde::de::DeserializeOwned;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -58,6 +59,9 @@ impl Patience {
         Patience { silence: time, total: time }
     }
 }
+
+/// Returns, for a failure, how long after the start of a call a retry is allowed.
+pub type RetryTime<'a> = &'a (dyn Fn(&CallError) -> Duration + Sync);
 
 /// The failed attempts of one request.
 struct Tries {
@@ -110,47 +114,48 @@ impl MetadataLeader {
     pub async fn call<R: Request>(
         &self,
         request: &R,
-        patience: impl Fn(&CallError) -> Duration,
+        patience: impl Fn(&CallError) -> Duration + Sync,
     ) -> Result<R::Reply, CallError> {
-        self.call_enclosed(request, patience).await
+        decode_reply(self.call_encoded(&EncodedRequest::new(request), &patience).await)
     }
 
-    /// Like [`MetadataLeader::call`], for a request that encloses another one. `T` is the reply to the inner request.
-    ///
-    /// # Errors
-    /// The same as those of [`MetadataLeader::call`].
-    pub async fn call_enclosed<R: Request, T: DeserializeOwned>(
-        &self,
-        request: &R,
-        patience: impl Fn(&CallError) -> Duration,
-    ) -> Result<T, CallError> {
-        let mut tries = self.begin_tries();
-        loop {
-            match self.try_leader(request).await {
-                Ok(Some(reply)) => return Ok(reply),
-                Ok(None) => {}
-                Err(error) => self.wait_after(error, &mut tries, &patience).await?,
+    /// Like [`MetadataLeader::call`], for a request of any type.
+    pub fn call_encoded<'a>(
+        &'a self,
+        request: &'a EncodedRequest,
+        patience: RetryTime<'a>,
+    ) -> BoxFuture<'a, Result<ReceivedMessage, CallError>> {
+        Box::pin(async move {
+            let mut tries = self.begin_tries();
+            loop {
+                match self.try_leader(request).await {
+                    Ok(Some(reply)) => return Ok(reply),
+                    Ok(None) => {}
+                    Err(error) => self.wait_after(error, &mut tries, patience).await?,
+                }
             }
-        }
+        })
     }
 
     /// Asks the metadata nodes which of them is the leader. Also works while there is no leader.
     ///
     /// # Errors
     /// The same as those of [`MetadataLeader::call`].
-    pub async fn who_leads(&self, patience: impl Fn(&CallError) -> Duration) -> Result<Leadership, CallError> {
-        let mut tries = self.begin_tries();
-        loop {
-            match self.ask_next_node().await {
-                Ok((leadership, _)) => return Ok(leadership),
-                Err(error) => self.wait_after(error, &mut tries, &patience).await?,
+    pub fn who_leads<'a>(&'a self, patience: RetryTime<'a>) -> BoxFuture<'a, Result<Leadership, CallError>> {
+        Box::pin(async move {
+            let mut tries = self.begin_tries();
+            loop {
+                match self.ask_next_node().await {
+                    Ok((leadership, _)) => return Ok(leadership),
+                    Err(error) => self.wait_after(error, &mut tries, patience).await?,
+                }
             }
-        }
+        })
     }
 
     /// Sends a request to the known leader, or searches for the leader. Returns `None` if the caller should try again
     /// at once.
-    async fn try_leader<R: Request, T: DeserializeOwned>(&self, request: &R) -> Result<Option<T>, CallError> {
+    async fn try_leader(&self, request: &EncodedRequest) -> Result<Option<ReceivedMessage>, CallError> {
         let (leader, proxy) = {
             let search = self.search.lock();
             (search.leader(), search.proxy())
@@ -161,9 +166,11 @@ impl MetadataLeader {
         };
         let direct = (address, Some(node));
         let is_connected = || self.endpoint.peers().is_connected(&destination(direct), ConnectionClass::Control);
-        let (asked, outcome) = match proxy.filter(|_| R::SERVICE == Service::Namespace && !is_connected()) {
-            Some(proxy) => (proxy.0, self.attempt(proxy, &ForwardRequest::new(request), self.patience).await),
-            None => (address, self.attempt(direct, request, self.patience).await),
+        let (asked, outcome) = match proxy.filter(|_| request.service == Service::Namespace && !is_connected()) {
+            Some(proxy) => {
+                (proxy.0, self.attempt(proxy, EncodedRequest::new(&request.enclosed()), self.patience).await)
+            }
+            None => (address, self.attempt(direct, request.clone(), self.patience).await),
         };
         let mut search = self.search.lock();
         match outcome {
@@ -187,11 +194,13 @@ impl MetadataLeader {
     async fn ask_next_node(&self) -> Result<(Leadership, bool), CallError> {
         let node = self.next_node().await?;
         let patience = Patience::only(Duration::from_millis(METADATA_ATTEMPT_MS));
-        let outcome = self.attempt(node, &WhoLeads {}, patience).await.and_then(|leadership: Leadership| {
-            // The node may not have had a cluster yet when it sent its hello.
-            let checked = self.endpoint.shared.check_cluster(leadership.cluster);
-            checked.map(|()| leadership).map_err(|refusal| UnreachableReason::Hello(refusal).into())
-        });
+        let outcome = decode_reply(self.attempt(node, EncodedRequest::new(&WhoLeads {}), patience).await).and_then(
+            |leadership: Leadership| {
+                // The node may not have had a cluster yet when it sent its hello.
+                let checked = self.endpoint.shared.check_cluster(leadership.cluster);
+                checked.map(|()| leadership).map_err(|refusal| UnreachableReason::Hello(refusal).into())
+            },
+        );
         outcome.iter().for_each(|leadership| self.endpoint.set_members(&leadership.members));
         let (mut search, now) = (self.search.lock(), self.started.elapsed());
         let leadership = outcome.inspect_err(|_| search.handle_failure(node.0, now))?;
@@ -231,21 +240,15 @@ impl MetadataLeader {
         self.search.lock().next_node().ok_or(CallError::Unreachable(UnreachableReason::UnknownHost))
     }
 
-    /// Sends a request to a metadata node and waits for the reply of type `T`. If `request` is a [`ForwardRequest`],
-    /// this is the reply to the forwarded request.
-    async fn attempt<R: Request, T: DeserializeOwned>(
+    /// Sends a request to a metadata node and waits for the reply.
+    async fn attempt(
         &self,
         node: MetadataNode,
-        request: &R,
+        request: EncodedRequest,
         Patience { silence, total }: Patience,
-    ) -> Result<T, CallError> {
-        let called = async {
-            let (peers, deadline) = (self.endpoint.peers(), Instant::now() + total);
-            let class = ConnectionClass::Control;
-            let mut exchange = peers.open_patiently(&destination(node), class, request, silence, deadline).await?;
-            exchange.finish().await?;
-            exchange.receive_message().await
-        };
+    ) -> Result<ReceivedMessage, CallError> {
+        let (peers, deadline) = (self.endpoint.peers(), Instant::now() + total);
+        let called = peers.call_within(destination(node), ConnectionClass::Control, request, Some(silence), deadline);
         let outcome = called.await.map_err(|error| match error {
             // No revocation is taken back, so other nodes need not be asked.
             CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Revoked)) => {
@@ -265,12 +268,7 @@ impl MetadataLeader {
     }
 
     /// Waits before the next attempt, or returns `error` if the request should not be retried.
-    async fn wait_after(
-        &self,
-        error: CallError,
-        tries: &mut Tries,
-        patience: impl Fn(&CallError) -> Duration,
-    ) -> Result<(), CallError> {
+    async fn wait_after(&self, error: CallError, tries: &mut Tries, patience: RetryTime<'_>) -> Result<(), CallError> {
         tries.failures += 1;
         tries.lasting = if error.is_retryable() { 0 } else { tries.lasting + 1 };
         // Another node may accept a certificate that one node refused. A refused request would be refused by all nodes.

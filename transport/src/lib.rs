@@ -7,6 +7,7 @@
 pub mod address;
 pub mod authority;
 pub mod connection;
+pub mod encoded;
 pub mod endpoint;
 pub mod exchange;
 #[cfg(test)]

@@ -15,13 +15,15 @@ pub(crate) use connect::{HELLO_WAIT, identify, receive_hello};
 
 use crate::address::{self, HostAddress};
 use crate::connection::{PeerConnection, allowance};
+use crate::encoded::{EncodedRequest, ReceivedMessage, decode_reply};
 use crate::endpoint::Shared;
 use crate::exchange::{CallError, Exchange, TransferLimits, WaitLimits};
-use crate::frame::{self, RequestHeader};
+use crate::frame;
 use crate::lock::Mutex;
 use dfs_core::build::Build;
 use dfs_core::id::{NodeId, Role};
 use dfs_core::wire::Request;
+use futures_util::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use slot::ConnectionSlot;
 use std::collections::BTreeMap;
@@ -106,16 +108,27 @@ impl Peers {
     ///
     /// # Errors
     /// The same as those of [`Peers::open`], and [`CallError::Refused`] if the peer refuses the request.
-    pub async fn call<R: Request>(
-        &self,
+    pub fn call<'a, R: Request>(
+        &'a self,
         to: &Destination,
         class: ConnectionClass,
         request: &R,
         deadline: Instant,
-    ) -> Result<R::Reply, CallError> {
-        let mut exchange = self.open(to, class, request, deadline).await?;
-        exchange.finish().await?;
-        exchange.receive_message().await
+    ) -> impl Future<Output = Result<R::Reply, CallError>> + use<'a, R> {
+        self.call_within(*to, class, EncodedRequest::new(request), None, deadline).map(decode_reply)
+    }
+
+    /// Like [`Peers::call`]. With a limit for `silence`, it waits like [`Peers::open_patiently`].
+    pub(crate) fn call_within(
+        &self,
+        to: Destination,
+        class: ConnectionClass,
+        request: EncodedRequest,
+        silence: Option<Duration>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<ReceivedMessage, CallError>> {
+        let limits = WaitLimits { silence, ..deadline.into() };
+        Box::pin(async move { self.open_within(to, class, request, limits, Duration::ZERO).await?.into_reply().await })
     }
 
     /// Sends a request and returns its [`Exchange`], the stream for the response and further data.
@@ -123,15 +136,14 @@ impl Peers {
     /// # Errors
     /// [`CallError::Unreachable`] if the request was not sent. After other errors, the peer may have executed the
     /// request.
-    pub async fn open<R: Request>(
+    pub fn open<R: Request>(
         &self,
         to: &Destination,
         class: ConnectionClass,
         request: &R,
         deadline: Instant,
-    ) -> Result<Exchange, CallError> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        self.open_within(to, class, request, deadline.into(), left).await
+    ) -> BoxFuture<'_, Result<Exchange, CallError>> {
+        self.open_within(*to, class, EncodedRequest::new(request), deadline.into(), Duration::ZERO)
     }
 
     /// Does the same as [`Peers::open`] for a request that may take long. The exchange fails after `silence` without a
@@ -139,16 +151,16 @@ impl Peers {
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
-    pub async fn open_patiently<R: Request>(
+    pub fn open_patiently<R: Request>(
         &self,
         to: &Destination,
         class: ConnectionClass,
         request: &R,
         silence: Duration,
         deadline: Instant,
-    ) -> Result<Exchange, CallError> {
+    ) -> BoxFuture<'_, Result<Exchange, CallError>> {
         let limits = WaitLimits { silence: Some(silence), ..deadline.into() };
-        self.open_within(to, class, request, limits, deadline.saturating_duration_since(Instant::now())).await
+        self.open_within(*to, class, EncodedRequest::new(request), limits, Duration::ZERO)
     }
 
     /// Does the same as [`Peers::open`] for a transfer of bulk data, which has no deadline. The peer may let the request wait for
@@ -156,39 +168,36 @@ impl Peers {
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
-    pub async fn open_transfer<R: Request>(
+    pub fn open_transfer<R: Request>(
         &self,
         to: &Destination,
         request: &R,
         limits: TransferLimits,
         queueing: Duration,
-    ) -> Result<Exchange, CallError> {
-        self.open_within(to, ConnectionClass::Bulk, request, limits.into(), queueing).await
+    ) -> BoxFuture<'_, Result<Exchange, CallError>> {
+        self.open_within(*to, ConnectionClass::Bulk, EncodedRequest::new(request), limits.into(), queueing)
     }
 
-    /// Sends a request for which the peer has `time`.
-    async fn open_within<R: Request>(
+    /// Sends a request. The peer has time until the deadline in `limits`, or else `queueing`.
+    fn open_within(
         &self,
-        to: &Destination,
+        to: Destination,
         class: ConnectionClass,
-        request: &R,
+        request: EncodedRequest,
         limits: WaitLimits,
-        time: Duration,
-    ) -> Result<Exchange, CallError> {
-        let message_max = frame::message_bytes_max(R::SERVICE);
-        let stopwatch = self.shared.world.scope.stopwatch();
-        let (connection, streams) = self.stream(to, class, limits.silence, time).await?;
-        let header = RequestHeader {
-            service: R::SERVICE as u8,
-            method: R::METHOD,
-            version: R::VERSION,
-            deadline_ms: u32::try_from(time.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX),
-            length: 0,
-        };
-        let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
-        let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
-        exchange.send_request(frame::encode_request(header, request, message_max)?).await?;
-        Ok(exchange)
+        queueing: Duration,
+    ) -> BoxFuture<'_, Result<Exchange, CallError>> {
+        Box::pin(async move {
+            let time = limits.deadline.map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
+            let (message_max, stopwatch) =
+                (frame::message_bytes_max(request.service), self.shared.world.scope.stopwatch());
+            let (connection, streams) = self.stream(&to, class, limits.silence, time).await?;
+            let deadline_ms = u32::try_from(time.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX);
+            let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
+            let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
+            exchange.send_request(request.into_frame(deadline_ms)?).await?;
+            Ok(exchange)
+        })
     }
 
     /// Returns true if a connection to the peer is open. Otherwise opens one in the background, unless the last attempt

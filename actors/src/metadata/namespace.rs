@@ -16,7 +16,7 @@ mod access;
 mod access_key;
 mod backup;
 mod commit;
-mod credential;
+mod dispatch;
 mod forward;
 mod joining;
 mod keeper;
@@ -44,28 +44,18 @@ use crate::metadata::session_watcher::SessionHandle;
 use crate::runtime::listener::{AdmittedRequest, Route, caller_of};
 use crate::runtime::seat::Seat;
 use dfs_core::limit::{METADATA_REQUESTS_MAX, METADATA_REQUESTS_PER_CLIENT_MAX};
-use dfs_core::meta::{self, Caller, LogCommand};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AbortUpload, AddUser, AllocateGroup, ChangeGrant, ChangeOwner, ChangeSettings, CheckUsage, ClusterStatus,
-    ClusterSummary, Commit, CountCopies, CreateBlob, DeleteFile, DeleteFiles, DiscardUnknown, EndSession,
-    ExchangeNames, ExcuseMembers, ExplainChunks, FindChanged, FindConflict, FindEntry, FindReceipts, FindUnlinked,
-    ForwardRequest, ListClaims, ListDegradedFiles, ListDeleted, ListEvents, ListExtents, ListFiles, ListGrants,
-    ListLevel, ListNodes, ListQuotas, ListRevocations, ListSessions, ListUploads, ListUsage, ListUsers, LocateGroups,
-    LocateUpload, MakeDirectory, MakeLink, MoveName, NodeHistory, Once, OpenEntry, OpenSession, PrepareBlob, Purge,
-    RaiseLevel, ReadBackup, RemoveDirectory, RemoveUser, RenewSession, ReserveInodes, ResumeUpload, RevokeKey,
-    SetAttributes, SetClaim, SetMembership, SetNote, SetQuota, SetReplication, ShowGrants, ShowReplication,
-    ShowSettings, ShowSpace, ShowTime, ShowUsage, ShowUser, StatFile, TakeSnapshot, WhoAmI, WhoLeads,
+    ClusterStatus, ForwardRequest, ListEvents, ListNodes, NodeHistory, ShowSettings, WhoLeads,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
 use dfs_engine::raft::RaftHandle;
 use dfs_transport::endpoint::{Endpoint, InboundRequest};
 use dfs_transport::world::{Entropy, Scope};
-use futures_util::TryFutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use std::future::Future;
+use tokio::time::timeout_at;
 
 /// The requests that are served even if the metadata is an old copy. They show what has happened.
 const DIAGNOSIS: [u8; 7] = [
@@ -97,9 +87,9 @@ pub fn route(seat: &Seat<NamespaceMessage>) -> Route {
 /// The actor that serves requests about files, directories and the cluster.
 pub struct NamespaceActor;
 
-/// The arguments for starting a [`NamespaceActor`].
+/// Serves the requests for a [`NamespaceActor`], with handles to the other parts of its node. Each request has a clone.
 #[derive(Clone)]
-pub struct NamespaceArguments {
+pub struct NamespaceServer {
     /// Runs the tasks that serve the requests.
     pub scope: Scope,
     /// The Raft engine, which stores the metadata.
@@ -132,14 +122,14 @@ pub struct NamespaceArguments {
 
 impl Actor for NamespaceActor {
     type Msg = NamespaceMessage;
-    type State = NamespaceArguments;
-    type Arguments = NamespaceArguments;
+    type State = NamespaceServer;
+    type Arguments = NamespaceServer;
 
     async fn pre_start(
         &self,
         _: ActorRef<NamespaceMessage>,
-        arguments: NamespaceArguments,
-    ) -> Result<NamespaceArguments, ActorProcessingErr> {
+        arguments: NamespaceServer,
+    ) -> Result<NamespaceServer, ActorProcessingErr> {
         Ok(arguments)
     }
 
@@ -147,16 +137,20 @@ impl Actor for NamespaceActor {
         &self,
         _: ActorRef<NamespaceMessage>,
         message: NamespaceMessage,
-        state: &mut NamespaceArguments,
+        state: &mut NamespaceServer,
     ) -> Result<(), ActorProcessingErr> {
         let NamespaceMessage::Serve(admitted) = message;
-        let arguments = state.clone();
-        admitted.serve(&state.scope, |inbound| async move { arguments.serve(inbound).await });
+        state.spawn(admitted);
         Ok(())
     }
 }
 
-impl NamespaceArguments {
+impl NamespaceServer {
+    fn spawn(&self, admitted: AdmittedRequest) {
+        let server = self.clone();
+        admitted.serve(&self.scope, |inbound| async move { server.serve(inbound).await });
+    }
+
     async fn serve(&self, mut inbound: InboundRequest) {
         let caller = caller_of(&inbound);
         let (raft, client) = (&self.raft, &caller);
@@ -188,233 +182,18 @@ impl NamespaceArguments {
             // This is how a gateway learns the time, so it is nothing for the audit log.
             return drop(inbound.exchange.refuse(refusal).await);
         }
-        // In a build without optimisation, each match needs much of the stack. So the largest one has returned before the others run.
-        if let Some(inbound) = self.serve_common(inbound, client).await {
-            Box::pin(self.serve_keepers(inbound, client)).await;
+        if inbound.method == ForwardRequest::METHOD {
+            return Box::pin(self.forward(inbound)).await;
         }
-    }
-
-    /// Serves a request about files, users or nodes. Returns any other request.
-    async fn serve_common(&self, inbound: InboundRequest, client: &Caller) -> Option<InboundRequest> {
-        let raft = &self.raft;
-        match inbound.method {
-            CreateBlob::METHOD => respond(inbound, |request, deadline| self.create(request, client, deadline)).await,
-            AllocateGroup::METHOD => {
-                respond(inbound, |request, deadline| self.allocate(request, client, deadline)).await;
-            }
-            Once::<Commit>::METHOD => respond(inbound, |request, _| self.commit(request, client)).await,
-            PrepareBlob::METHOD => respond(inbound, |request, deadline| self.prepare(request, client, deadline)).await,
-            ResumeUpload::METHOD => respond(inbound, |request, _| self.resume(request, client)).await,
-            LocateUpload::METHOD => respond(inbound, |request, _| self.locate_upload(request, client)).await,
-            StatFile::METHOD => {
-                respond(inbound, |StatFile { target }, _| self.look_up(client, move |access| access.stat(&target)))
-                    .await;
-            }
-            ListFiles::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list(&request))).await;
-            }
-            ListLevel::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_level(&request))).await;
-            }
-            ListUploads::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_uploads(&request))).await;
-            }
-            ListDeleted::METHOD => {
-                respond(inbound, |request, _| {
-                    let now = raft.cluster_time();
-                    self.read(client, move |access| access.list_deleted(now, &request))
-                })
-                .await;
-            }
-            LocateGroups::METHOD => respond(inbound, |request, _| self.locate(request, client)).await,
-            OpenEntry::METHOD => respond(inbound, |request, _| self.open(request, client)).await,
-            Once::<DeleteFile>::METHOD => self.write::<DeleteFile>(inbound, client).await,
-            Once::<DeleteFiles>::METHOD => self.write::<DeleteFiles>(inbound, client).await,
-            Once::<MoveName>::METHOD => self.write::<MoveName>(inbound, client).await,
-            Once::<ExchangeNames>::METHOD => self.write::<ExchangeNames>(inbound, client).await,
-            Once::<MakeDirectory>::METHOD => self.write::<MakeDirectory>(inbound, client).await,
-            Once::<RemoveDirectory>::METHOD => self.write::<RemoveDirectory>(inbound, client).await,
-            Once::<MakeLink>::METHOD => self.write::<MakeLink>(inbound, client).await,
-            Once::<Purge>::METHOD => self.change::<Purge>(inbound, client).await,
-            Once::<ReserveInodes>::METHOD => self.write::<ReserveInodes>(inbound, client).await,
-            Once::<SetAttributes>::METHOD => self.write::<SetAttributes>(inbound, client).await,
-            Once::<ChangeOwner>::METHOD => self.write::<ChangeOwner>(inbound, client).await,
-            FindChanged::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.find_changed(&request))).await;
-            }
-            ExcuseMembers::METHOD => {
-                respond(inbound, |request: ExcuseMembers, _| raft.write_for(client, request)).await;
-            }
-            FindEntry::METHOD => {
-                respond(inbound, |FindEntry { target }, _| {
-                    self.look_up(client, move |access| access.find_entry(&target))
-                })
-                .await;
-            }
-            ListExtents::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_extents(&request))).await;
-            }
-            Once::<OpenSession>::METHOD => self.write::<OpenSession>(inbound, client).await,
-            RenewSession::METHOD => respond(inbound, |request, _| self.renew(request, client)).await,
-            EndSession::METHOD => {
-                respond(inbound, |EndSession { session }, _| self.sessions.end(raft, &self.events, session, client))
-                    .await;
-            }
-            SetClaim::METHOD => respond(inbound, |request, _| self.set_claim(request, client)).await,
-            FindConflict::METHOD => respond(inbound, |request, _| self.find_conflict(request, client)).await,
-            FindUnlinked::METHOD => {
-                respond(inbound, |request: FindUnlinked, _| {
-                    self.read(client, move |access| access.find_unlinked(&request))
-                })
-                .await;
-            }
-            ListSessions::METHOD => {
-                respond(inbound, |request: ListSessions, _| {
-                    self.read(client, move |access| access.list_sessions(&request))
-                })
-                .await;
-            }
-            ListClaims::METHOD => {
-                respond(inbound, |request: ListClaims, _| {
-                    self.read(client, move |access| access.list_claims(&request))
-                })
-                .await;
-            }
-            WhoLeads::METHOD => respond(inbound, |WhoLeads {}, _| async { Ok(raft.leadership()) }).await,
-            ListNodes::METHOD => respond(inbound, |request, deadline| self.nodes(request, deadline)).await,
-            ClusterStatus::METHOD => {
-                let level = inbound.build.levels.newest;
-                let limited = move |summary: ClusterSummary| summary.limited_to(level);
-                respond(inbound, |ClusterStatus {}, deadline| self.overview(deadline).map_ok(limited)).await;
-            }
-            NodeHistory::METHOD => respond(inbound, |request, deadline| self.history(request, deadline)).await,
-            ShowTime::METHOD => respond(inbound, |ShowTime {}, _| raft.look_up(|view| meta::time(view))).await,
-            ShowSettings::METHOD => respond(inbound, |ShowSettings {}, _| self.settings()).await,
-            Once::<ChangeSettings>::METHOD => self.change::<ChangeSettings>(inbound, client).await,
-            Once::<SetReplication>::METHOD => {
-                respond(inbound, async |request: Once<SetReplication>, _| Ok(self.record(client, request).await?.after))
-                    .await
-            }
-            ShowReplication::METHOD => {
-                respond(inbound, |ShowReplication { target }, _| {
-                    self.read(client, move |access| access.show_replication(&target))
-                })
-                .await;
-            }
-            Once::<SetQuota>::METHOD => {
-                respond(inbound, async |request: Once<SetQuota>, _| Ok(self.record(client, request).await?.after)).await
-            }
-            ShowUsage::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.show_usage(&request))).await;
-            }
-            ListUsage::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_usage(&request))).await;
-            }
-            ListQuotas::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_quotas(&request))).await;
-            }
-            ShowSpace::METHOD => respond(inbound, |request, deadline| self.space(request, client, deadline)).await,
-            AbortUpload::METHOD => respond(inbound, |request: AbortUpload, _| raft.write_for(client, request)).await,
-            CheckUsage::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.check_usage(&request))).await;
-            }
-            ListEvents::METHOD => {
-                let level = inbound.build.levels.newest;
-                respond(inbound, |ListEvents { first }, _| {
-                    self.read(client, move |access| access.events(first, level))
-                })
-                .await;
-            }
-            FindReceipts::METHOD => {
-                respond(inbound, |request, _| raft.read(move |view| meta::find_receipts(view, &request))).await;
-            }
-            ExplainChunks::METHOD => respond(inbound, |request, deadline| self.explain(request, deadline)).await,
-            ListDegradedFiles::METHOD => {
-                respond(inbound, |ListDegradedFiles {}, deadline| self.degraded_files(client, deadline)).await;
-            }
-            CountCopies::METHOD => {
-                respond(inbound, |request, deadline| self.count_copies(request, client, deadline)).await
-            }
-            DiscardUnknown::METHOD => respond(inbound, |request, _| self.discard_unknown(request, client)).await,
-            ReadBackup::METHOD => {
-                let sender = inbound.peer.clone();
-                respond(inbound, |request, _| self.read_backup(request, sender)).await;
-            }
-            Once::<RevokeKey>::METHOD => {
-                let sender = inbound.key;
-                respond(inbound, |request, _| self.revoke_key(request, client, sender)).await;
-            }
-            ListRevocations::METHOD => {
-                let level = inbound.build.levels.newest;
-                respond(inbound, |ListRevocations { first }, _| {
-                    raft.read(move |view| meta::revocations_up_to(view, level, first))
-                })
-                .await;
-            }
-            Once::<AddUser>::METHOD => respond(inbound, |request, _| self.add_user(request, client)).await,
-            Once::<RemoveUser>::METHOD => self.change::<RemoveUser>(inbound, client).await,
-            Once::<SetMembership>::METHOD => self.change::<SetMembership>(inbound, client).await,
-            Once::<ChangeGrant>::METHOD => self.change::<ChangeGrant>(inbound, client).await,
-            WhoAmI::METHOD => respond(inbound, |WhoAmI {}, _| self.look_up(client, |access| access.who_am_i())).await,
-            ShowUser::METHOD => {
-                respond(inbound, |ShowUser { name }, _| self.look_up(client, move |access| access.show_user(&name)))
-                    .await;
-            }
-            ListUsers::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_users(&request))).await;
-            }
-            ListGrants::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_grants(&request))).await;
-            }
-            ShowGrants::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.show_grants(&request))).await;
-            }
-            TakeSnapshot::METHOD => respond(inbound, |request, _| self.take_snapshot(request)).await,
-            Once::<RaiseLevel>::METHOD => respond(inbound, |request, _| self.raise_level(request, client)).await,
-            Once::<SetNote>::METHOD => self.write::<SetNote>(inbound, client).await,
-            ForwardRequest::METHOD => Box::pin(self.forward(inbound)).await,
-            _ => return Some(inbound),
+        let reply = match self.start_reply(&inbound, client) {
+            Ok(reply) => inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await,
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        match reply.unwrap_or(Err(Refusal::DeadlineExceeded)) {
+            // If the client has disconnected, it repeats the request when it still needs the reply.
+            Ok(reply) => drop(inbound.exchange.reply_encoded(Ok(reply)).await),
+            Err(refusal) => refuse(inbound, refusal).await,
         }
-        None
-    }
-
-    /// Serves a request that is written to the Raft log as it is.
-    async fn write<R>(&self, inbound: InboundRequest, client: &Caller)
-    where
-        Once<R>: Request + LogCommand<Outcome = <Once<R> as Request>::Reply>,
-    {
-        respond(inbound, |request: Once<R>, _| self.raft.write_for(client, request)).await;
-    }
-
-    /// Like [`NamespaceArguments::write`], for a request that causes events.
-    async fn change<R>(&self, inbound: InboundRequest, client: &Caller)
-    where
-        Once<R>: Request + LogCommand<Outcome = <Once<R> as Request>::Reply>,
-    {
-        respond(inbound, |request: Once<R>, _| self.record(client, request)).await;
-    }
-}
-
-/// Decodes a request, runs `answer` until the deadline, and sends its reply or the reason for refusing the request. The
-/// sender receives keep-alives meanwhile.
-async fn respond<R, F>(mut inbound: InboundRequest, answer: impl FnOnce(R, tokio::time::Instant) -> F)
-where
-    R: Request,
-    F: Future<Output = Result<R::Reply, Refusal>>,
-{
-    let deadline = inbound.deadline;
-    let answered = match inbound.decode::<R>() {
-        Ok(request) => {
-            // Without the box, every request would copy as many bytes as the largest future has, several times.
-            let answered = tokio::time::timeout_at(deadline, Box::pin(answer(request, deadline)));
-            inbound.exchange.keep_alive_while(answered).await.unwrap_or(Err(Refusal::DeadlineExceeded))
-        }
-        Err(refusal) => Err(refusal),
-    };
-    match answered {
-        // If the client has disconnected, it repeats the request when it still needs the reply.
-        Ok(reply) => drop(inbound.exchange.reply(&reply).await),
-        Err(refusal) => refuse(inbound, refusal).await,
     }
 }
 

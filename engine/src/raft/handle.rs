@@ -14,6 +14,7 @@ use super::introductions::Introductions;
 use super::local_member::LocalMember;
 use super::member_view::votes;
 use super::members::MemberKeeper;
+use super::query::{erase, restore};
 use super::reader::ConfirmedReader;
 use super::serve::RaftServer;
 use super::state::{LogProgress, MemberProgress, RaftState};
@@ -35,6 +36,7 @@ use dfs_core::wire::metadata::{BackupPage, BackupPosition, Leadership, MemberFau
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::world::WallClock;
+use futures_util::future::{BoxFuture, FutureExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -74,27 +76,34 @@ impl RaftHandle {
     /// # Errors
     /// The refusal of the command. [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`]
     /// without a quorum; the command may still be applied later.
-    pub async fn write<C: LogCommand>(&self, command: C) -> Result<C::Outcome, Refusal> {
-        self.writer.write(Caller::Cluster, command).await
+    pub fn write<C: LogCommand>(&self, command: C) -> impl Future<Output = Result<C::Outcome, Refusal>> {
+        self.write_for(&Caller::Cluster, command)
     }
 
     /// Like [`RaftHandle::write`], for a command that a client has asked for.
     ///
     /// # Errors
     /// Those of [`RaftHandle::write`].
-    pub async fn write_for<C: LogCommand>(&self, caller: &Caller, command: C) -> Result<C::Outcome, Refusal> {
-        C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
+    pub fn write_for<C: LogCommand>(
+        &self,
+        caller: &Caller,
+        command: C,
+    ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
+        self.write_proposal(caller, command.into()).map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
     /// Like [`RaftHandle::write_for`], for a command of any type.
     ///
     /// # Errors
     /// Those of [`RaftHandle::write`].
-    pub async fn write_proposal(&self, caller: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {
-        if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
-            Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
-        }
-        self.writer.write_proposal(caller.clone(), proposal).await
+    pub fn write_proposal(&self, caller: &Caller, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, Refusal>> {
+        let caller = caller.clone();
+        Box::pin(async move {
+            if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
+                Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
+            }
+            self.writer.write_proposal(caller, proposal).await
+        })
     }
 
     /// Refuses a command before it is in the log. Anybody can send requests without a key, and they must not fill it.
@@ -138,42 +147,45 @@ impl RaftHandle {
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read_index`] and [`RaftHandle::read_local`].
-    pub async fn read<T, E>(&self, read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static) -> Result<T, Refusal>
+    pub fn read<T, E>(
+        &self,
+        read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
+    ) -> impl Future<Output = Result<T, Refusal>>
     where
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        self.reader.read(read).await
+        self.reader.read(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
     /// Like [`RaftHandle::read`], for a few records. If they are all in memory, no other thread is needed.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::read`].
-    pub async fn look_up<T, E>(
+    pub fn look_up<T, E>(
         &self,
         read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
+    ) -> impl Future<Output = Result<T, Refusal>>
     where
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        self.reader.look_up(read).await
+        self.reader.look_up(Box::new(move |view| erase(read(view)))).map(restore)
     }
 
     /// Reads the state of this metadata node, which may be older than the leader's.
     ///
     /// # Errors
     /// The refusal that `read` returns, [`Refusal::Internal`] if the state cannot be read, [`Refusal::Stopping`].
-    pub async fn read_local<T, E>(
+    pub fn read_local<T, E>(
         &self,
         read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
+    ) -> impl Future<Output = Result<T, Refusal>>
     where
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        self.local.read_local(read).await
+        self.local.read_local(read)
     }
 
     /// Returns the next part of a backup, or the first part of a new one.

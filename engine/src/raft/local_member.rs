@@ -10,6 +10,7 @@ use super::member_view::{MemberView, SILENCE_MAX, votes};
 use super::network::RaftNetwork;
 use super::own_member::OwnMember;
 use super::participation::Participation;
+use super::query::{Query, Reading, erase, restore};
 use super::snapshot::SnapshotFile;
 use super::state::{RaftState, watch_raft};
 use super::state_machine::StateMachine;
@@ -23,6 +24,7 @@ use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::MemberFault;
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::{Entropy, OwnedTask};
+use futures_util::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::storage::RaftStateMachine;
@@ -151,17 +153,24 @@ impl LocalMember {
     }
 
     /// Reads the state of this metadata node, which may be older than the leader's.
-    pub(super) async fn read_local<T, E>(
+    pub(super) fn read_local<T, E>(
         &self,
         read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
+    ) -> impl Future<Output = Result<T, Refusal>>
     where
         T: Send + 'static,
         E: Into<MetadataError> + Send + 'static,
     {
-        let view = self.network.machine.view();
-        let result = self.network.scope.blocking(move || read(&view)).await.map_err(|_| Refusal::Stopping)?;
-        result.map_err(|error| refusal_of(error.into()))
+        self.run_query(Box::new(move |view| erase(read(view)))).map(restore)
+    }
+
+    /// Runs a query on another thread. It gets the state as it is at the first poll.
+    pub(super) fn run_query(&self, query: Query) -> Reading<'_> {
+        Box::pin(async move {
+            let view = self.network.machine.view();
+            let result = self.network.scope.blocking(move || query(&view)).await.map_err(|_| Refusal::Stopping)?;
+            result.map_err(refusal_of)
+        })
     }
 
     /// Returns all members and the index of the last log entry. Returns no members if this node is not the leader.

@@ -9,12 +9,13 @@
 
 use super::StateView;
 use super::local_member::{LocalMember, not_leader, refusal_of};
+use super::query::{Lookup, Query, Reading};
 use super::types::MemberId;
 use super::wire::ShowTerm;
 use crate::batcher::{BatchWaits, Batcher};
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_SCANS_MAX;
-use dfs_core::meta::{MetadataError, StateReader};
+use dfs_core::meta::MetadataError;
 use dfs_core::refusal::Refusal;
 use dfs_transport::lock::Mutex;
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -162,43 +163,26 @@ impl ConfirmedReader {
 
     /// Reads the replicated state linearizably: the state includes every write that was acknowledged before this call. At most
     /// [`METADATA_SCANS_MAX`] such reads run at once.
-    pub(super) async fn read<T, E>(
-        self: &Arc<Self>,
-        read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
-    where
-        T: Send + 'static,
-        E: Into<MetadataError> + Send + 'static,
-    {
-        self.confirm(async {
+    pub(super) fn read(self: &Arc<Self>, query: Query) -> Reading<'_> {
+        Box::pin(self.confirm(async {
             let permit = self.scans.clone().acquire_owned().await;
-            self.local
-                .read_local(move |view| {
-                    let _permit = permit;
-                    read(view)
-                })
-                .await
-        })
-        .await
+            let read = move |view: &StateView| {
+                let _permit = permit;
+                query(view)
+            };
+            self.local.run_query(Box::new(read)).await
+        }))
     }
 
     /// Like [`ConfirmedReader::read`], for a few records. If they are all in memory, no other thread is needed.
-    pub(super) async fn look_up<T, E>(
-        self: &Arc<Self>,
-        read: impl Fn(&dyn StateReader) -> Result<T, E> + Send + 'static,
-    ) -> Result<T, Refusal>
-    where
-        T: Send + 'static,
-        E: Into<MetadataError> + Send + 'static,
-    {
-        self.confirm(async move {
-            let cached = read(&self.local.network.machine.view().cached()).map_err(Into::into);
+    pub(super) fn look_up(self: &Arc<Self>, lookup: Lookup) -> Reading<'_> {
+        Box::pin(self.confirm(async move {
+            let cached = lookup(&self.local.network.machine.view().cached());
             match cached {
-                Err(MetadataError::State(_)) => self.local.read_local(move |view| read(view)).await,
+                Err(MetadataError::State(_)) => self.local.run_query(Box::new(move |view| lookup(view))).await,
                 result => result.map_err(refusal_of),
             }
-        })
-        .await
+        }))
     }
 
     /// Runs `reading` while a majority confirms this leader. `reading` must take its view only when it is polled.

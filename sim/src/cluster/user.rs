@@ -18,8 +18,8 @@ use dfs_transport::identity::Identity;
 use dfs_transport::leader::{MetadataLeader, Patience};
 use dfs_transport::peers::{ConnectionClass, Destination, Peers};
 use serde::de::DeserializeOwned;
-use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -86,9 +86,9 @@ impl User {
     /// Sends any request to the metadata leader, and retries it for [`RETRY_TIME`].
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Reply, Rejection> {
         // The patience is asked for at each failure from the second on. An earlier try can then still be on its way.
-        let was_retried = Cell::new(false);
+        let was_retried = AtomicBool::new(false);
         let patience = |_: &CallError| {
-            was_retried.set(true);
+            was_retried.store(true, Ordering::Relaxed);
             RETRY_TIME
         };
         self.process().run(Box::pin(self.leader.call(request, patience))).await.map_err(|error| {
@@ -102,7 +102,7 @@ impl User {
                         | Refusal::QuotaExceeded(_)
                 )
             );
-            Rejection { error, has_no_effect: is_refused && !was_retried.get() }
+            Rejection { error, has_no_effect: is_refused && !was_retried.load(Ordering::Relaxed) }
         })
     }
 

@@ -7,13 +7,13 @@ use super::CallError;
 use super::outcome::Traffic;
 use super::timer::{WaitLimits, WaitTimer};
 use crate::connection::PeerConnection;
+use crate::encoded::ReceivedMessage;
 use crate::frame::{FRAME_HEADER_BYTES, FrameHeader, FrameKind};
 use bytes::{Buf, Bytes, BytesMut};
-use dfs_core::encoding::decode_at;
 use dfs_core::format::FormatLevel;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -76,28 +76,33 @@ impl ReceiveHalf {
     /// # Errors
     /// [`CallError::Refused`] if the peer sent a refusal instead of a message; [`CallError::Broken`] if the stream ends
     /// before the message is complete, or if payload was declared but not received yet.
-    pub async fn receive_message<T: DeserializeOwned>(&mut self) -> Result<T, CallError> {
-        self.receive_message_or_end().await?.ok_or(CallError::Broken)
+    pub fn receive_message<T: DeserializeOwned>(&mut self) -> impl Future<Output = Result<T, CallError>> {
+        self.receive_encoded().map(|message| message?.ok_or(CallError::Broken)?.decode())
     }
 
     /// Receives the next message, or returns `None` if the peer has finished sending.
     ///
     /// # Errors
     /// The same as those of [`ReceiveHalf::receive_message`].
-    pub async fn receive_message_or_end<T: DeserializeOwned>(&mut self) -> Result<Option<T>, CallError> {
-        loop {
-            match self.receive_frame().await? {
-                None => return Ok(None),
-                Some((FrameKind::Message, bytes)) => {
-                    return wire::decode(&bytes).map(Some).map_err(|_| CallError::Broken);
-                }
-                Some((FrameKind::GrownMessage(level), bytes)) => {
-                    return decode_at(FormatLevel(level.into()), &bytes).map(Some).map_err(|_| CallError::Broken);
-                }
-                Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
-                Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => {}
+    pub fn receive_message_or_end<T: DeserializeOwned>(
+        &mut self,
+    ) -> impl Future<Output = Result<Option<T>, CallError>> {
+        self.receive_encoded().map(|message| message?.map(ReceivedMessage::decode).transpose())
+    }
+
+    pub(crate) fn receive_encoded(&mut self) -> BoxFuture<'_, Result<Option<ReceivedMessage>, CallError>> {
+        Box::pin(async move {
+            loop {
+                let (level, bytes) = match self.receive_frame().await? {
+                    None => return Ok(None),
+                    Some((FrameKind::Message, bytes)) => (None, bytes),
+                    Some((FrameKind::GrownMessage(level), bytes)) => (Some(FormatLevel(level.into())), bytes),
+                    Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
+                    Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => continue,
+                };
+                return Ok(Some(ReceivedMessage { level, bytes }));
             }
-        }
+        })
     }
 
     /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message header.

@@ -3,6 +3,7 @@
 use super::outcome::{ExchangeOutcome, Probe, Traffic};
 use super::timer::{WaitLimits, WaitTimer};
 use super::{CallError, REFUSAL_WAIT};
+use crate::encoded::MessageEncoder;
 use crate::frame::{self, FrameHeader, FrameKind};
 use crate::world::Expired;
 use bytes::{Buf, Bytes};
@@ -73,7 +74,11 @@ impl SendHalf {
     /// [`CallError::Refused`] if the message is too large. [`CallError::Broken`] if the stream failed or the peer
     /// refused the request. The receiving half then returns the peer's refusal.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
-        self.send_encoded(frame::encode_message(self.level, message, self.message_max)?).await
+        self.send_encoded(self.encoder().encode(message)?.0).await
+    }
+
+    pub(super) fn encoder(&self) -> MessageEncoder {
+        MessageEncoder { level: self.level, bytes_max: self.message_max }
     }
 
     /// Sends a request or a message with its header.

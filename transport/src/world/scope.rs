@@ -123,7 +123,15 @@ impl Scope {
     ///
     /// # Errors
     /// [`Killed`] if the node was killed, or `work` panicked.
-    pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Killed> {
+    pub fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Killed>> {
+        self.run_blocking(Box::new(work))
+    }
+
+    /// With boxed work, the compiler generates this once per result, not once per caller.
+    async fn run_blocking<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> Result<T, Killed> {
         let (result, done) = oneshot::channel();
         self.0.offload.blocking(
             self,

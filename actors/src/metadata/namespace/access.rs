@@ -2,33 +2,34 @@
 //!
 //! The state machine decides what is allowed, and which events a command causes.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::format::Behaviour;
 use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
 use dfs_core::wire::metadata::{AddUser, Decision, Event, Once};
 use dfs_core::wire::request::NAMESPACE;
+use futures_util::FutureExt;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Like [`RaftHandle::look_up`](dfs_engine::raft::RaftHandle::look_up), for a query of `caller`.
-    pub(super) async fn look_up<T: Send + 'static>(
+    pub(super) fn look_up<T: Send + 'static>(
         &self,
         caller: &Caller,
         query: impl Fn(&Access<'_>) -> Result<T, MetadataError> + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> impl Future<Output = Result<T, Refusal>> {
         let caller = caller.clone();
-        self.raft.look_up(move |view: &dyn StateReader| query(&Access::of(view, &caller)?)).await
+        self.raft.look_up(move |view: &dyn StateReader| query(&Access::of(view, &caller)?))
     }
 
     /// Like [`RaftHandle::read`](dfs_engine::raft::RaftHandle::read), for a query of `caller`.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(super) fn read<T: Send + 'static>(
         &self,
         caller: &Caller,
         query: impl FnOnce(&Access<'_>) -> Result<T, MetadataError> + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> impl Future<Output = Result<T, Refusal>> {
         let caller = caller.clone();
-        self.raft.read(move |view| query(&Access::of(view, &caller)?)).await
+        self.raft.read(move |view| query(&Access::of(view, &caller)?))
     }
 
     /// Refuses a request that only observers may send. Most of their replies come from actors, and not from the state.
@@ -46,8 +47,12 @@ impl NamespaceArguments {
     }
 
     /// Writes a command that causes events.
-    pub(super) async fn record<C: LogCommand>(&self, client: &Caller, command: C) -> Result<C::Outcome, Refusal> {
-        C::outcome(self.record_proposal(client, command.into()).await?).ok_or(Refusal::Internal)
+    pub(super) fn record<C: LogCommand>(
+        &self,
+        client: &Caller,
+        command: C,
+    ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
+        self.record_proposal(client, command.into()).map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
     async fn record_proposal(&self, client: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {

@@ -1,39 +1,21 @@
 //! Serves the requests about access keys. Their secrets are in replies, and never in the log or in events.
 
-use super::{NamespaceArguments, respond};
+use super::NamespaceServer;
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AccessKey, AccessKeyInfo, BucketRefusal, CreateAccessKey, Decision, ExportKeySecret, FetchAccessKey,
-    ImportKeySecret, KeySecret, ListAccessKeys, Once, RevokeAccessKey,
+    AccessKey, AccessKeyInfo, BucketRefusal, CreateAccessKey, Decision, ExportKeySecret, KeySecret, Once,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
-use dfs_transport::endpoint::InboundRequest;
 
-impl NamespaceArguments {
-    /// Serves a request about access keys. Passes others on.
-    pub(super) async fn serve_access_keys(&self, inbound: InboundRequest, client: &Caller) {
-        match inbound.method {
-            Once::<CreateAccessKey>::METHOD => {
-                respond(inbound, |request, _| self.create_access_key(request, client)).await;
-            }
-            Once::<RevokeAccessKey>::METHOD => self.change::<RevokeAccessKey>(inbound, client).await,
-            ListAccessKeys::METHOD => {
-                respond(inbound, |request, _| self.read(client, move |access| access.list_access_keys(&request))).await;
-            }
-            FetchAccessKey::METHOD => {
-                respond(inbound, |FetchAccessKey { id }, _| self.raft.look_up(move |view| meta::access_key(view, &id)))
-                    .await;
-            }
-            ExportKeySecret::METHOD => respond(inbound, |ExportKeySecret {}, _| self.export_secret(client)).await,
-            Once::<ImportKeySecret>::METHOD => self.change::<ImportKeySecret>(inbound, client).await,
-            _ => self.serve_machines(inbound, client).await,
-        }
-    }
-
-    async fn create_access_key(&self, request: Once<CreateAccessKey>, client: &Caller) -> Result<AccessKey, Refusal> {
+impl NamespaceServer {
+    pub(super) async fn create_access_key(
+        &self,
+        request: Once<CreateAccessKey>,
+        client: &Caller,
+    ) -> Result<AccessKey, Refusal> {
         let (Once { key, request }, salt) = (request, self.entropy.number());
         self.check_space_for(key).await?;
         let command = self.read(client, move |access| access.seal_access_key(request, salt)).await?;
@@ -43,7 +25,7 @@ impl NamespaceArguments {
         if found.info.salt == salt { Ok(found) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
     }
 
-    async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {
+    pub(super) async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {
         let secret = self.look_up(client, |access| access.export_key_secret()).await?;
         self.record_event(Decision::KeySecretExported { by: client.to_string() }).await?;
         audit::record_done(client, None, NAMESPACE.name(ExportKeySecret::METHOD));

@@ -1,12 +1,12 @@
 //! Serves backups of the metadata. A backup has every name, so only admins and the chosen storage nodes get one.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
 use dfs_transport::identity::PeerIdentity;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     pub(super) async fn read_backup(&self, request: ReadBackup, sender: PeerIdentity) -> Result<BackupPage, Refusal> {
         // Only the leader knows its choice.
         self.raft.check_leadership()?;

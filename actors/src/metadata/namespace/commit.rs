@@ -1,13 +1,13 @@
 //! Serves commits. The leader checks the proofs of the uploaded copies, and the Raft state machine decides all the rest.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::meta::{self, Caller, CheckedUpload, PlaceGroup};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
     Commit, CommitTarget, Committed, FinishedUpload, GroupReport, Once, RequestKey, UploadedBytes,
 };
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Gives bytes to a file, with one log entry.
     pub(super) async fn commit(&self, request: Once<Commit>, client: &Caller) -> Result<Committed, Refusal> {
         let Once { key, request: mut commit } = request;

@@ -1,6 +1,6 @@
 //! Forwards requests of clients that cannot reach the leader.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_ATTEMPT_MS;
 use dfs_core::refusal::Refusal;
@@ -11,7 +11,7 @@ use dfs_transport::exchange::Exchange;
 use dfs_transport::peers::{ConnectionClass, Destination};
 use std::time::Duration;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Sends a client's request to the leader, and the reply to the client. The leader serves the request itself, so it
     /// is never forwarded twice.
     pub(super) async fn forward(&self, inbound: InboundRequest) {

@@ -1,6 +1,6 @@
 //! Serves the requests with which machines and users join, renew their certificates and leave. See ADR 0048.
 
-use super::{NamespaceArguments, respond};
+use super::NamespaceServer;
 use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::limit::{
@@ -9,15 +9,13 @@ use dfs_core::limit::{
 use dfs_core::meta::{self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordHolder, RecordRootKey};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
-use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
     AddMetadataNode, CertificateChain, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined, KeyHolder,
-    ListHolders, ListInvitations, ListIssuers, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode,
-    RenewCertificate, RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
+    NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode, RenewCertificate, RevokeIssuers, Revoked,
+    SetIssuer, SetNodeMode,
 };
 use dfs_engine::raft::StateView;
 use dfs_transport::authority::Issuer;
-use dfs_transport::endpoint::InboundRequest;
 use dfs_transport::identity::{PeerIdentity, certified_host, public_key};
 use dfs_transport::key::{OwnKey, is_proven};
 use dfs_transport::peers::{CertificateFault, ConnectionClass, Destination};
@@ -30,60 +28,43 @@ const PROBE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The role and the key with which a request was sent.
 #[derive(Clone, Copy)]
-struct Sender {
-    role: Role,
-    key: KeyId,
+pub(super) struct Sender {
+    pub role: Role,
+    pub key: KeyId,
 }
 
-impl NamespaceArguments {
-    /// Serves a request about machines and their certificates. Passes others on.
-    pub(super) async fn serve_machines(&self, inbound: InboundRequest, client: &Caller) {
-        let (raft, sender) = (&self.raft, Sender { role: inbound.peer.role, key: inbound.key });
-        match inbound.method {
-            Invite::METHOD => respond(inbound, |request, _| self.invite(request, sender, client)).await,
-            ListInvitations::METHOD => respond(inbound, |ListInvitations {}, _| self.invitations()).await,
-            RevokeInvitation::METHOD => {
-                respond(inbound, |request: RevokeInvitation, _| self.record(client, request)).await
-            }
-            Join::METHOD => respond(inbound, |request, _| self.join(request, sender)).await,
-            ProbePorts::METHOD => respond(inbound, |request, _| self.probe(request, sender)).await,
-            RenewCertificate::METHOD => respond(inbound, |request, _| self.renew_certificate(request, sender)).await,
-            Once::<SetIssuer>::METHOD => respond(inbound, |request, _| self.set_issuer(request, client)).await,
-            RevokeIssuers::METHOD => respond(inbound, |request, _| self.revoke_issuers(request, client)).await,
-            ListIssuers::METHOD => respond(inbound, |ListIssuers {}, _| raft.read(|view| meta::issuers(view))).await,
-            ListHolders::METHOD => {
-                respond(inbound, |ListHolders { after }, _| raft.read(move |view| meta::holders(view, after))).await;
-            }
-            Once::<RemoveHost>::METHOD => {
-                respond(inbound, |request, _| self.remove_host(request, sender, client)).await
-            }
-            Once::<SetNodeMode>::METHOD => {
-                respond(inbound, |request: Once<SetNodeMode>, _| async move {
-                    let SetNodeMode { node, mode } = request.request;
-                    // A host cannot undo what an operator has decided.
-                    let retires = matches!(mode, NodeMode::Draining | NodeMode::Removed);
-                    self.record(&self.owner(sender, client, NodeName::storage(node), retires).await?, request).await
-                })
-                .await;
-            }
-            Once::<AddMetadataNode>::METHOD => {
-                respond(inbound, |request: Once<AddMetadataNode>, _| async move {
-                    let node = request.request.node.node;
-                    let was_removed = raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
-                    self.add_member(request, &self.owner(sender, client, NodeName::metadata(node), !was_removed).await?)
-                        .await
-                })
-                .await;
-            }
-            Once::<RemoveMetadataNode>::METHOD => {
-                respond(inbound, |request: Once<RemoveMetadataNode>, _| async move {
-                    let owner = self.owner(sender, client, NodeName::metadata(request.request.node), true).await?;
-                    self.remove_member(request, &owner).await
-                })
-                .await;
-            }
-            _ => self.serve_credentials(inbound, client).await,
-        }
+impl NamespaceServer {
+    pub(super) async fn set_node_mode(
+        &self,
+        request: Once<SetNodeMode>,
+        sender: Sender,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let SetNodeMode { node, mode } = request.request;
+        // A host cannot undo what an operator has decided.
+        let retires = matches!(mode, NodeMode::Draining | NodeMode::Removed);
+        self.record(&self.owner(sender, client, NodeName::storage(node), retires).await?, request).await
+    }
+
+    pub(super) async fn add_metadata_node(
+        &self,
+        request: Once<AddMetadataNode>,
+        sender: Sender,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let node = request.request.node.node;
+        let was_removed = self.raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
+        self.add_member(request, &self.owner(sender, client, NodeName::metadata(node), !was_removed).await?).await
+    }
+
+    pub(super) async fn remove_metadata_node(
+        &self,
+        request: Once<RemoveMetadataNode>,
+        sender: Sender,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
+        let owner = self.owner(sender, client, NodeName::metadata(request.request.node), true).await?;
+        self.remove_member(request, &owner).await
     }
 
     /// Returns the caller of a change of `node`. A host has the rights of an admin for its own nodes, if hosts `may` make this change.
@@ -95,7 +76,7 @@ impl NamespaceArguments {
         if may && host.nodes.contains_key(&node) { Ok(host_caller(&name)) } else { Err(Refusal::NotPermitted) }
     }
 
-    fn now(&self) -> WallTime {
+    pub(super) fn now(&self) -> WallTime {
         self.endpoint.world().wall_clock.now()
     }
 
@@ -103,7 +84,12 @@ impl NamespaceArguments {
         Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?).map_err(|_| Refusal::Internal)
     }
 
-    async fn invite(&self, request: Invite, sender: Sender, client: &Caller) -> Result<CertificateChain, Refusal> {
+    pub(super) async fn invite(
+        &self,
+        request: Invite,
+        sender: Sender,
+        client: &Caller,
+    ) -> Result<CertificateChain, Refusal> {
         let (Invite { key, role, uses, validity }, now) = (request, self.now());
         if uses == 0 || whole_milliseconds(validity) > INVITATION_VALIDITY_MAX_MS {
             return Err(Refusal::Malformed);
@@ -117,13 +103,13 @@ impl NamespaceArguments {
         self.record(client, AddInvitation { info, now }).await.map(|_| chain)
     }
 
-    async fn invitations(&self) -> Result<Vec<InvitationInfo>, Refusal> {
+    pub(super) async fn invitations(&self) -> Result<Vec<InvitationInfo>, Refusal> {
         let mut invitations = self.raft.read(|view| meta::invitations(view)).await?;
         invitations.retain(|invitation| invitation.expires > self.now());
         Ok(invitations)
     }
 
-    async fn join(&self, request: Join, sender: Sender) -> Result<Joined, Refusal> {
+    pub(super) async fn join(&self, request: Join, sender: Sender) -> Result<Joined, Refusal> {
         let (Join { holder, name, nodes, time }, now) = (request, self.now());
         let keys = || std::iter::once(&holder).chain(nodes.iter().map(|(_, key)| key));
         // The certificate of a joiner may be forged, so only a host itself can use its key in place of an invitation.
@@ -159,7 +145,11 @@ impl NamespaceArguments {
         }
     }
 
-    async fn probe(&self, ProbePorts { targets }: ProbePorts, sender: Sender) -> Result<ProbedPorts, Refusal> {
+    pub(super) async fn probe(
+        &self,
+        ProbePorts { targets }: ProbePorts,
+        sender: Sender,
+    ) -> Result<ProbedPorts, Refusal> {
         // A user only learns the time.
         if targets.len() > if sender.role == Role::Client { 0 } else { JOINED_NODES_MAX } {
             return Err(Refusal::TooLarge);
@@ -174,7 +164,11 @@ impl NamespaceArguments {
         Ok(ProbedPorts { responded, time: self.now(), level: self.raft.state().level })
     }
 
-    async fn renew_certificate(&self, request: RenewCertificate, sender: Sender) -> Result<CertificateChain, Refusal> {
+    pub(super) async fn renew_certificate(
+        &self,
+        request: RenewCertificate,
+        sender: Sender,
+    ) -> Result<CertificateChain, Refusal> {
         let (RenewCertificate { chain }, now) = (request, self.now());
         let shown = self.endpoint.credentials().verify(&chain, now).filter(|shown| shown.key == sender.key);
         let shown = shown.ok_or(Refusal::Malformed)?;
@@ -220,13 +214,13 @@ impl NamespaceArguments {
         Err(if is_revoked { Refusal::Revoked } else { Refusal::KeyNotAdmitted { key } })
     }
 
-    async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
+    pub(super) async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
         // The pages that storage nodes return after a recovery have signatures with certificates of the earlier issuers.
         self.raft.read(|view| meta::check_lists_returned(view, None)).await?;
         self.record(client, request).await
     }
 
-    async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
         // Metadata nodes will sign their own certificates with it, so it is tried first.
         let (key, now) = (request.request.id, self.now());
         let trial = Issuer::new(request.request.clone()).and_then(|issuer| {
@@ -240,7 +234,12 @@ impl NamespaceArguments {
         self.record(client, request).await
     }
 
-    async fn remove_host(&self, request: Once<RemoveHost>, sender: Sender, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn remove_host(
+        &self,
+        request: Once<RemoveHost>,
+        sender: Sender,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         let (host, name) = (request.request.name.clone(), request.request.name.clone());
         let nodes = self.raft.read(move |view| {
             if sender.role == Role::Host && meta::host_of(view, sender.key)?.0 != name {

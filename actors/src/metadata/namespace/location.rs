@@ -1,6 +1,6 @@
 //! Serves requests for the storage nodes that hold the chunks of a file.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::NodeId;
 use dfs_core::meta::Caller;
@@ -8,7 +8,7 @@ use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{FoundEntry, GroupLocations, GroupPage, LocateGroups, OpenEntry, OpenedEntry};
 use std::collections::BTreeSet;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Returns the storage nodes with the chunks of a blob, and tokens with which `client` can read them.
     pub(super) async fn locate(&self, request: LocateGroups, client: &Caller) -> Result<GroupPage, Refusal> {
         let groups = self.look_up(client, move |access| access.locate(&request)).await?;

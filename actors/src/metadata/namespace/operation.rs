@@ -1,6 +1,6 @@
 //! Serves the requests of operators. Each change adds an event with the name of the client.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::{
 };
 use tokio::time::Instant;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     pub(super) async fn add_member(&self, request: Once<AddMetadataNode>, client: &Caller) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeAdded { by: client.to_string(), member: node };

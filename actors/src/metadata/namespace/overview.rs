@@ -1,6 +1,6 @@
 //! Serves requests about the state of the cluster and its nodes.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use super::problem::ClusterNodes;
 use crate::metadata::repair_scheduler::RepairMessage;
 use dfs_core::capacity::{self, NodeSpace, UsableSpace};
@@ -21,7 +21,7 @@ use dfs_core::wire::metadata::{
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     fn metadata_nodes(&self) -> Vec<MetadataNodeInfo> {
         let leadership = self.raft.leadership();
         let progress = self.raft.member_progress();

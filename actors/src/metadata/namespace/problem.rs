@@ -2,7 +2,7 @@
 //!
 //! `ClusterSummary::diagnosed` adds those that follow from the figures of the summary.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::health::{self, Problem};
 use dfs_core::id::NodeName;
 use dfs_core::liveness::NodeStatus;
@@ -43,7 +43,7 @@ impl<'n> ClusterNodes<'n> {
     }
 }
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Returns the problems that the figures of a summary do not show.
     pub(super) async fn problems(
         &self,

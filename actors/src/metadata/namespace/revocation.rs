@@ -1,12 +1,12 @@
 //! Serves the requests that add to the revocation list.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::id::{KeyId, NodeId};
 use dfs_core::meta::{Caller, CheckedRevokeKey, RecordRevocations};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{Once, RevokeKey, Revoked};
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Revokes a key. `sender` is the key of the client.
     pub(super) async fn revoke_key(
         &self,

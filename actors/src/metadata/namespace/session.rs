@@ -1,6 +1,6 @@
 //! Serves requests about sessions and locks. The leader never calls a client: waiters ask again.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::limit::LOCK_WAIT_MS;
 use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
@@ -8,7 +8,7 @@ use dfs_core::wire::metadata::{ClaimOutcome, FindConflict, Lock, RenewSession, S
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-impl NamespaceArguments {
+impl NamespaceServer {
     pub(super) async fn renew(&self, request: RenewSession, client: &Caller) -> Result<Duration, Refusal> {
         let lease = self.look_up(client, move |access| access.session_lease(request.session)).await?;
         self.sessions.renew(request.session).map(|()| lease)

@@ -1,6 +1,6 @@
 //! Serves requests about small files, which have at most one chunk. One log entry stores them.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
@@ -56,7 +56,7 @@ fn preparer(client: &Caller) -> Cow<'_, str> {
     }
 }
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Gives a client a blob id and storage nodes for a small file.
     pub(super) async fn prepare(
         &self,

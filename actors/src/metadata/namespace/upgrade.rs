@@ -1,6 +1,6 @@
 //! Serves the requests that finalize an upgrade.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use dfs_core::format::FormatLevel;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::meta::{self, Caller};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// Maximum time for a metadata node to say which build it runs.
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(1);
 
-impl NamespaceArguments {
+impl NamespaceServer {
     pub(super) async fn take_snapshot(&self, request: TakeSnapshot) -> Result<bool, Refusal> {
         self.raft.check_leadership()?;
         Ok(self.raft.request_snapshot(request.index))

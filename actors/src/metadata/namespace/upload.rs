@@ -1,6 +1,6 @@
 //! Serves requests about uploads. The leader chooses the storage nodes, and the Raft state machine checks the choice.
 
-use super::NamespaceArguments;
+use super::NamespaceServer;
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::EAGER_CHUNK_BYTES_MAX;
@@ -18,7 +18,7 @@ use dfs_core::wire::metadata::{
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Chooses the storage nodes for a group of chunks. `size` is that of the blob in bytes, if it is known.
     pub(super) async fn choose(
         &self,

@@ -1,6 +1,6 @@
 //! Serves requests about quotas and space that need more than one read of the metadata.
 
-use super::{NamespaceArguments, overview};
+use super::{NamespaceServer, overview};
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
@@ -9,7 +9,7 @@ use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpa
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
 
-impl NamespaceArguments {
+impl NamespaceServer {
     /// Returns the space for writes to a file or below a directory.
     pub(super) async fn space(&self, request: ShowSpace, client: &Caller, deadline: Instant) -> Result<Space, Refusal> {
         let caller = client.clone();

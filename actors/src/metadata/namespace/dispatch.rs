@@ -1,0 +1,200 @@
+//! Says for each request what computes its reply. A request without an arm does not compile.
+
+use super::NamespaceServer;
+use super::joining::Sender;
+use dfs_core::meta::{self, Caller};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::Request;
+use dfs_core::wire::metadata::*;
+use dfs_core::wire::request::NAMESPACE;
+use dfs_transport::encoded::EncodedMessage;
+use dfs_transport::endpoint::InboundRequest;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use std::future::ready;
+
+/// Computes the reply to one request.
+type PendingReply<'a> = BoxFuture<'a, Result<EncodedMessage, Refusal>>;
+
+/// Chooses the arm for the type of `$inbound`. In each arm, `$request` is the decoded request.
+macro_rules! dispatch {
+    ($inbound:ident as $request:ident: $($type:ty => $reply:expr,)+) => {{
+        const _: () = assert!([$(<$type>::METHOD),+].len() == NAMESPACE.rows.len(), "a request has no arm");
+        #[deny(unreachable_patterns)]
+        #[allow(unused_variables, reason = "some requests have no fields")]
+        match $inbound.method {
+            $(<$type>::METHOD => start($inbound, |$request: $type| $reply),)+
+            _ => Err(Refusal::UnknownMethod),
+        }
+    }};
+}
+
+fn start<'a, R: Request, F>(inbound: &InboundRequest, reply: impl FnOnce(R) -> F) -> Result<PendingReply<'a>, Refusal>
+where
+    F: Future<Output = Result<R::Reply, Refusal>> + Send + 'a,
+{
+    let encoder = inbound.exchange.encoder();
+    Ok(Box::pin(reply(inbound.decode()?).map(move |reply| encoder.encode(&reply?))))
+}
+
+impl NamespaceServer {
+    /// Decodes a request of `client`, and returns the work for it.
+    pub(super) fn start_reply<'a>(
+        &'a self,
+        inbound: &InboundRequest,
+        client: &'a Caller,
+    ) -> Result<PendingReply<'a>, Refusal> {
+        let (raft, deadline, level) = (&self.raft, inbound.deadline, inbound.build.levels.newest);
+        let sender = Sender { role: inbound.peer.role, key: inbound.key };
+        dispatch! { inbound as request:
+            // Files and directories.
+            CreateBlob => self.create(request, client, deadline),
+            AllocateGroup => self.allocate(request, client, deadline),
+            Once<Commit> => self.commit(request, client),
+            PrepareBlob => self.prepare(request, client, deadline),
+            ResumeUpload => self.resume(request, client),
+            LocateUpload => self.locate_upload(request, client),
+            AbortUpload => raft.write_for(client, request),
+            LocateGroups => self.locate(request, client),
+            OpenEntry => self.open(request, client),
+            StatFile => self.look_up(client, move |access| access.stat(&request.target)),
+            FindEntry => self.look_up(client, move |access| access.find_entry(&request.target)),
+            ListFiles => self.read(client, move |access| access.list(&request)),
+            ListLevel => self.read(client, move |access| access.list_level(&request)),
+            ListUploads => self.read(client, move |access| access.list_uploads(&request)),
+            ListExtents => self.read(client, move |access| access.list_extents(&request)),
+            ListDeleted => self.list_deleted(request, client),
+            Once<DeleteFile> => raft.write_for(client, request),
+            Once<DeleteFiles> => raft.write_for(client, request),
+            Once<MoveName> => raft.write_for(client, request),
+            Once<ExchangeNames> => raft.write_for(client, request),
+            Once<MakeDirectory> => raft.write_for(client, request),
+            Once<RemoveDirectory> => raft.write_for(client, request),
+            Once<MakeLink> => raft.write_for(client, request),
+            Once<ReserveInodes> => raft.write_for(client, request),
+            Once<SetAttributes> => raft.write_for(client, request),
+            Once<ChangeOwner> => raft.write_for(client, request),
+            Once<Purge> => self.record(client, request),
+            // Sessions and locks.
+            Once<OpenSession> => raft.write_for(client, request),
+            RenewSession => self.renew(request, client),
+            EndSession => self.sessions.end(raft, &self.events, request.session, client),
+            SetClaim => self.set_claim(request, client),
+            FindConflict => self.find_conflict(request, client),
+            FindUnlinked => self.read(client, move |access| access.find_unlinked(&request)),
+            FindChanged => self.read(client, move |access| access.find_changed(&request)),
+            ListSessions => self.read(client, move |access| access.list_sessions(&request)),
+            ListClaims => self.read(client, move |access| access.list_claims(&request)),
+            // Redundancy, keepers and space.
+            Once<SetReplication> => self.record(client, request).map_ok(|changed| changed.after),
+            Once<SetKeeperCopies> => self.record(client, request).map_ok(|changed| changed.after),
+            ShowReplication => self.read(client, move |access| access.show_replication(&request.target)),
+            ListKeepers => self.read(client, move |access| access.list_keepers(&request)),
+            ListKeptBlobs => self.read(client, move |access| access.list_kept_blobs(&request)),
+            FindKeepers => self.read(client, move |access| access.find_keepers(&request)),
+            LocateOpenBlob => self.locate_open(request, client),
+            Once<GiveUp> => self.give_up(request, client, deadline),
+            Once<SetQuota> => self.record(client, request).map_ok(|changed| changed.after),
+            ShowUsage => self.read(client, move |access| access.show_usage(&request)),
+            ListUsage => self.read(client, move |access| access.list_usage(&request)),
+            ListQuotas => self.read(client, move |access| access.list_quotas(&request)),
+            CheckUsage => self.read(client, move |access| access.check_usage(&request)),
+            ShowSpace => self.space(request, client, deadline),
+            // The cluster.
+            WhoLeads => ready(Ok(raft.leadership())),
+            ListNodes => self.nodes(request, deadline),
+            ClusterStatus => self.overview(deadline).map_ok(move |summary| summary.limited_to(level)),
+            NodeHistory => self.history(request, deadline),
+            ShowTime => raft.look_up(|view| meta::time(view)),
+            ShowSettings => self.settings(),
+            Once<ChangeSettings> => self.record(client, request),
+            ListEvents => self.read(client, move |access| access.events(request.first, level)),
+            FindReceipts => raft.read(move |view| meta::find_receipts(view, &request)),
+            ExplainChunks => self.explain(request, deadline),
+            ListDegradedFiles => self.degraded_files(client, deadline),
+            CountCopies => self.count_copies(request, client, deadline),
+            DiscardUnknown => self.discard_unknown(request, client),
+            ReadBackup => self.read_backup(request, inbound.peer.clone()),
+            TakeSnapshot => self.take_snapshot(request),
+            Once<RaiseLevel> => self.raise_level(request, client),
+            Once<SetNodeMode> => self.set_node_mode(request, sender, client),
+            ExcuseMembers => raft.write_for(client, request),
+            Once<AddMetadataNode> => self.add_metadata_node(request, sender, client),
+            Once<RemoveMetadataNode> => self.remove_metadata_node(request, sender, client),
+            // Users and grants.
+            Once<AddUser> => self.add_user(request, client),
+            Once<RemoveUser> => self.record(client, request),
+            Once<SetMembership> => self.record(client, request),
+            Once<SetBucketLimit> => self.record(client, request),
+            Once<SetNote> => raft.write_for(client, request),
+            Once<ChangeGrant> => self.record(client, request),
+            WhoAmI => self.look_up(client, |access| access.who_am_i()),
+            ShowUser => self.look_up(client, move |access| access.show_user(&request.name)),
+            ListUsers => self.read(client, move |access| access.list_users(&request)),
+            ListGrants => self.read(client, move |access| access.list_grants(&request)),
+            ShowGrants => self.read(client, move |access| access.show_grants(&request)),
+            // Buckets and objects. Objects and parts get their bytes with a usual commit.
+            Once<CreateBucket> => self.create_bucket(request, client),
+            Once<RemoveBucket> => self.record(client, request),
+            Once<ChangeBucket> => self.record(client, request),
+            FindBucket => self.look_up(client, move |access| access.find_bucket(&request)),
+            ShowBucket => self.read(client, move |access| access.show_bucket(&request)),
+            ListBuckets => self.read(client, move |access| access.list_buckets(&request)),
+            OpenObject => self.open_object(request, client),
+            ListObjects => self.read(client, move |access| access.list_objects(&request)),
+            ListVersions => self.read(client, move |access| access.list_versions(&request)),
+            ListMultiparts => self.read(client, move |access| access.list_multiparts(&request)),
+            ListParts => self.read(client, move |access| access.list_parts(&request)),
+            Once<PutDirectory> => self.write_if_room(request, client),
+            Once<CreateMultipart> => self.write_if_room(request, client),
+            Once<DeleteObjects> => raft.write_for(client, request),
+            Once<ChangeObject> => raft.write_for(client, request),
+            Once<CompleteMultipart> => raft.write_for(client, request),
+            Once<AbortMultipart> => raft.write_for(client, request),
+            // Access keys.
+            Once<CreateAccessKey> => self.create_access_key(request, client),
+            Once<RevokeAccessKey> => self.record(client, request),
+            ListAccessKeys => self.read(client, move |access| access.list_access_keys(&request)),
+            FetchAccessKey => raft.look_up(move |view| meta::access_key(view, &request.id)),
+            ExportKeySecret => self.export_secret(client),
+            Once<ImportKeySecret> => self.record(client, request),
+            // Machines, certificates and revocations.
+            Invite => self.invite(request, sender, client),
+            ListInvitations => self.invitations(),
+            RevokeInvitation => self.record(client, request),
+            Join => self.join(request, sender),
+            ProbePorts => self.probe(request, sender),
+            RenewCertificate => self.renew_certificate(request, sender),
+            Once<SetIssuer> => self.set_issuer(request, client),
+            RevokeIssuers => self.revoke_issuers(request, client),
+            ListIssuers => raft.read(|view| meta::issuers(view)),
+            ListHolders => raft.read(move |view| meta::holders(view, request.after)),
+            Once<RemoveHost> => self.remove_host(request, sender, client),
+            Once<RevokeKey> => self.revoke_key(request, client, sender.key),
+            ListRevocations => raft.read(move |view| meta::revocations_up_to(view, level, request.first)),
+            ListCredentials => self.list_credentials(request, client),
+            ShowAdmission => raft.read(|view| meta::admission_waits(view)),
+            Once<AdmitKey> => raft.write_for(client, request),
+            SkipRevocationLists => raft.write_for(client, request),
+            SetKeyHost => raft.write_for(client, request),
+            // These enclose another request, and never get here.
+            ForwardRequest => ready(Err(Refusal::Malformed)),
+            ServeForwarded => ready(Err(Refusal::Malformed)),
+            ServeSigned => ready(Err(Refusal::Malformed)),
+            ServeAwaited => ready(Err(Refusal::Malformed)),
+        }
+    }
+
+    async fn list_deleted(&self, request: ListDeleted, client: &Caller) -> Result<DeletedPage, Refusal> {
+        let now = self.raft.cluster_time();
+        self.read(client, move |access| access.list_deleted(now, &request)).await
+    }
+
+    async fn list_credentials(
+        &self,
+        request: ListCredentials,
+        client: &Caller,
+    ) -> Result<Vec<CredentialInfo>, Refusal> {
+        let now = self.now();
+        self.read(client, move |access| access.list_credentials(&request, now)).await
+    }
+}

@@ -1,0 +1,96 @@
+//! Requests and replies as bytes.
+//!
+//! An async function is compiled again for each type argument, and in each crate that awaits it. So the code that connects, waits
+//! and retries works on these types, and returns boxed futures. Only encoding and decoding are compiled for each message.
+
+use crate::exchange::CallError;
+use crate::frame::{self, REQUEST_HEADER_BYTES, RequestHeader};
+use bytes::Bytes;
+use dfs_core::encoding::decode_at;
+use dfs_core::format::FormatLevel;
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::ForwardRequest;
+use dfs_core::wire::{self, Request, Service};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A request of any type, ready to be sent.
+#[derive(Clone, Debug)]
+pub struct EncodedRequest {
+    pub(crate) service: Service,
+    method: u8,
+    version: u8,
+    /// The message, after room for its header.
+    bytes: Vec<u8>,
+}
+
+impl EncodedRequest {
+    /// Encodes a request.
+    #[must_use]
+    pub fn new<R: Request>(request: &R) -> EncodedRequest {
+        let bytes = frame::serialize::<REQUEST_HEADER_BYTES, R>(request);
+        EncodedRequest { service: R::SERVICE, method: R::METHOD, version: R::VERSION, bytes }
+    }
+
+    /// Returns the form in which another request encloses this one.
+    #[must_use]
+    pub fn enclosed(&self) -> ForwardRequest {
+        let message = self.bytes[REQUEST_HEADER_BYTES..].to_vec();
+        ForwardRequest { method: self.method, version: self.version, message }
+    }
+
+    /// Returns the request with its header. The peer has `deadline_ms` milliseconds for it.
+    pub(crate) fn into_frame(self, deadline_ms: u32) -> Result<Bytes, Refusal> {
+        let EncodedRequest { service, method, version, bytes } = self;
+        let header = |length| RequestHeader { service: service as u8, method, version, deadline_ms, length }.encode();
+        frame::set_header(bytes, frame::message_bytes_max(service), header)
+    }
+}
+
+/// A message from a peer that is not decoded yet.
+#[derive(Debug)]
+pub struct ReceivedMessage {
+    /// The level up to which it has fields, if it has any added ones.
+    pub(crate) level: Option<FormatLevel>,
+    pub(crate) bytes: Bytes,
+}
+
+impl ReceivedMessage {
+    /// Decodes the message.
+    ///
+    /// # Errors
+    /// [`CallError::Broken`] if it is no `T`.
+    pub fn decode<T: DeserializeOwned>(self) -> Result<T, CallError> {
+        match self.level {
+            None => wire::decode(&self.bytes).map_err(|_| CallError::Broken),
+            Some(level) => decode_at(level, &self.bytes).map_err(|_| CallError::Broken),
+        }
+    }
+}
+
+/// Decodes the outcome of a call.
+pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Result<ReceivedMessage, CallError>) -> Result<T, CallError> {
+    reply?.decode()
+}
+
+/// Encodes messages for the peer of one exchange.
+#[derive(Clone, Copy, Debug)]
+pub struct MessageEncoder {
+    /// Messages have their fields up to this level.
+    pub(crate) level: FormatLevel,
+    pub(crate) bytes_max: usize,
+}
+
+/// A message with its frame header.
+#[derive(Debug)]
+pub struct EncodedMessage(pub(crate) Bytes);
+
+impl MessageEncoder {
+    /// Encodes a message.
+    ///
+    /// # Errors
+    /// [`Refusal::TooLarge`].
+    pub fn encode<T: Serialize>(self, message: &T) -> Result<EncodedMessage, Refusal> {
+        frame::encode_message(self.level, message, self.bytes_max).map(EncodedMessage)
+    }
+}

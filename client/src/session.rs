@@ -8,7 +8,7 @@ use crate::error::{ClientError, Subject};
 use dfs_core::id::{InodeId, Revision, SessionId};
 use dfs_core::limit::{CHECKED_INODES_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
 use dfs_core::wire::metadata::{
-    ClaimInfo, ClaimOutcome, EndSession, FindChanged, FindConflict, FindUnlinked, ListClaims, ListSessions, Lock,
+    ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, Lock,
     OpenSession, RenewSession, SessionInfo, SetClaim,
 };
 use std::sync::Arc;
@@ -60,16 +60,17 @@ impl Sessions<'_> {
         Ok(unlinked)
     }
 
-    /// Returns the files that no longer have these revisions, or cannot be read.
+    /// Returns the files that still have these revisions, and can be read.
     ///
     /// # Errors
     /// [`Refusal::UnknownMethod`](dfs_core::refusal::Refusal::UnknownMethod) from a leader of release 0.1.0.
-    pub async fn find_changed(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
-        let mut changed = Vec::new();
+    pub async fn find_unchanged(self, revisions: &[Revision]) -> Result<Vec<InodeId>, ClientError> {
+        let mut unchanged = Vec::new();
         for revisions in revisions.chunks(CHECKED_INODES_MAX) {
-            changed.extend(self.0.leader.ask(&FindChanged { revisions: revisions.to_vec() }, Subject::Cluster).await?);
+            unchanged
+                .extend(self.0.leader.ask(&FindUnchanged { revisions: revisions.to_vec() }, Subject::Cluster).await?);
         }
-        Ok(changed)
+        Ok(unchanged)
     }
 
     /// Returns all sessions, by id.

@@ -7,7 +7,6 @@
 //! user, and the keys of a removed host. This module predicts that, and chooses the rest.
 
 use crate::id::{KeyId, NodeName, Role};
-use crate::model::Maker;
 use crate::time::WallTime;
 use crate::wire::metadata::{Credential, CredentialInfo};
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,8 +158,8 @@ fn ends_with_maker(info: &CredentialInfo, ended: &BTreeSet<KeyId>) -> bool {
 fn lineage(all: &[CredentialInfo], roots: &BTreeSet<KeyId>) -> BTreeSet<KeyId> {
     let mut made = BTreeMap::<KeyId, Vec<KeyId>>::new();
     for info in all {
-        if let (Maker::Key { key: maker, .. }, Some((key, _))) = (&info.maker, info.credential.held_key()) {
-            made.entry(*maker).or_default().push(key);
+        if let (Some(maker), Some((key, _))) = (info.maker.key(), info.credential.held_key()) {
+            made.entry(maker).or_default().push(key);
         }
     }
     let (mut found, mut pending) = (roots.clone(), Vec::from_iter(roots.iter().copied()));

@@ -148,7 +148,7 @@ crate::requests! {
         121 admit_key       Once<AdmitKey>           => bool              [Admin]            Admin;
         122 skip_revocation_lists SkipRevocationLists => ()               [Admin]            Admin;
         123 set_key_host    SetKeyHost               => ()                [Client]           Role;
-        124 find_changed    FindChanged              => Vec<InodeId>      [Client, Metadata] Read;
+        124 find_unchanged  FindUnchanged            => Vec<InodeId>      [Client, Metadata] Read;
         125 change_owner    Once<ChangeOwner>        => ListEntry         [Client, Metadata] Write;
         126 excuse_members  ExcuseMembers            => Vec<NodeId>       [Admin, Metadata]  Admin;
     }

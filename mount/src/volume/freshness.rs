@@ -108,11 +108,10 @@ impl Volume {
             let _ = self.world.scope.blocking(drop_attributes).await;
         }
         open.retain(|inode| inode.state.lock().kernel.has_read);
-        let changed = self.find_changed(&open).await;
+        let unchanged = self.find_unchanged(&open).await.unwrap_or_default();
         open.retain(|inode| {
             let state = inode.state.lock();
-            let is_unchanged = changed.as_ref().is_some_and(|changed| !changed.contains(&state.id));
-            !is_unchanged || state.file().is_none() || state.has_outdated_pages()
+            !unchanged.contains(&state.id) || state.has_outdated_pages()
         });
         for inodes in open.chunks(UPDATED_FILES_MAX) {
             join_all(inodes.iter().map(|inode| self.update_pages(inode))).await;
@@ -124,9 +123,12 @@ impl Volume {
         loop {
             sleep(CACHE_TIME).await;
             let mut read = self.shared_open_files();
-            read.retain(|inode| inode.state.lock().kernel.has_read);
-            let Some(changed) = self.find_changed(&read).await else { continue };
-            read.retain(|inode| changed.contains(&inode.state.lock().id));
+            read.retain(|inode| {
+                let state = inode.state.lock();
+                state.kernel.has_read && state.file().is_some()
+            });
+            let Some(unchanged) = self.find_unchanged(&read).await else { continue };
+            read.retain(|inode| !unchanged.contains(&inode.state.lock().id));
             let refresh = async |inode: &Arc<Inode>| {
                 if matches!(self.refresh(inode).await, Ok(Validity::Gone) | Err(Errno::ACCESS)) {
                     inode.state.lock().give_up_pages();
@@ -145,10 +147,10 @@ impl Volume {
         open.into_values().filter(|inode| inode.state.lock().life.is_shared()).collect()
     }
 
-    /// Returns the ids of those stored files that have other bytes in the cluster, or `None` if the cluster does not say.
-    async fn find_changed(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
+    /// Returns the ids of those stored files that have the same bytes in the cluster, or `None` if the cluster does not say.
+    async fn find_unchanged(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
         let known = files.iter().filter_map(|inode| Some(inode.state.lock().file()?.info.revision()));
-        self.client.sessions().find_changed(&Vec::from_iter(known)).await.ok().map(BTreeSet::from_iter)
+        self.client.sessions().find_unchanged(&Vec::from_iter(known)).await.ok().map(BTreeSet::from_iter)
     }
 
     async fn update_pages(self: &Arc<Self>, inode: &Arc<Inode>) {

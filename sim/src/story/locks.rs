@@ -7,6 +7,7 @@ use crate::mount::Call::{Close, Open, Read, ReadFile, Rename, Sync, Unlink, Writ
 use crate::mount::{Access, LockCall, Program};
 use crate::stage::Nodes::{AllMetadata, AllStorage, Leader, Metadata, User};
 use dfs_mount::Errno;
+use std::time::Duration;
 
 pub(super) fn all() -> Vec<Story> {
     vec![
@@ -16,6 +17,9 @@ pub(super) fn all() -> Vec<Story> {
             .shows("A program that has lost its lock cannot write, unlink or rename until it closes the file."),
         story("lock-lost-unnoticed", 1, 3, lost_unnoticed)
             .shows("A program has lost its lock also if it locks again or unlocks before its mount knows that."),
+        story("lock-lost-during-write", 1, 3, lost_during_write).shows(
+            "The next holder of a lock in the same mount reads nothing that the former one has written in vain.",
+        ),
         story("lock-hands-over", 1, 3, hands_over)
             .shows("The next holder of a lock reads what the last one has written, although it had cached the file."),
         story("new-file-locked", 1, 3, new_file_locked)
@@ -111,6 +115,28 @@ async fn lost_unnoticed(stage: &Stage<'_>) {
         stage.execute(&mut a, [WriteFile("other".into(), "new".into()), Open(1, "file".into(), Access::UPDATE)]).await;
     }
     stage.expect_text(&mut b, ReadFile("file".into()), "old").await;
+}
+
+async fn lost_during_write(stage: &Stage<'_>) {
+    let [mut former, _] = open_twice(stage).await;
+    let mut next = former.spawn();
+    stage.execute(&mut next, [WriteFile("lock".into(), "".into()), Open(1, "lock".into(), Access::UPDATE)]).await;
+    // The mount learns of the end of its session before, during or after the write, which first asks for room.
+    for delay_us in (0..40).map(|step| step * 250) {
+        stage.execute(&mut former, [Open(2, "file".into(), Access::UPDATE)]).await;
+        stage.lock(&former, 2, RECORD).await;
+        stage.end_sessions().await;
+        let write = async {
+            tokio::time::sleep(Duration::from_micros(delay_us)).await;
+            drop(former.call(Write(2, 0, "lost".into())).await);
+        };
+        tokio::join!(biased; stage.lock(&next, 1, FLOCK), write);
+        stage.execute(&mut next, [Open(3, "file".into(), Access::UPDATE)]).await;
+        stage.expect_text(&mut next, Read(3, 0..100), "old").await;
+        former.close_all().await;
+        next.close_all().await;
+        stage.execute(&mut next, [Open(1, "lock".into(), Access::UPDATE)]).await;
+    }
 }
 
 async fn hands_over(stage: &Stage<'_>) {

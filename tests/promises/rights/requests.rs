@@ -283,7 +283,7 @@ fn cases(it: &Fixture, user: &str, session: SessionId) -> Vec<Case> {
         case(By::Id, LocateGroups { inode: file.inode, blob, first: group, limit: 1 }),
         case(By::Id, ListUsage { directory: it.directory, after: None }),
         case(By::Id, FindUnlinked { inodes: vec![it.deleted] }),
-        case(By::Id, FindChanged { revisions: vec![file.revision()] }),
+        case(By::Id, FindUnchanged { revisions: vec![file.revision()] }),
         case(By::Id, FindConflict { session: None, inode: file.inode, lock: lock.clone(), waits: false }),
         case(By::Id, SetClaim { session, inode: file.inode, number: 1, locks: Some(vec![lock]) }),
         case(By::Id, it.once(Commit::whole(CommitTarget::Nameless(it.directory, attributes.into()), Expect::Any, 0))),

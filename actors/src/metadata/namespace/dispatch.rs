@@ -81,7 +81,7 @@ impl NamespaceServer {
             SetClaim => self.set_claim(request, client),
             FindConflict => self.find_conflict(request, client),
             FindUnlinked => self.read(client, move |access| access.find_unlinked(&request)),
-            FindChanged => self.read(client, move |access| access.find_changed(&request)),
+            FindUnchanged => self.read(client, move |access| access.find_unchanged(&request)),
             ListSessions => self.read(client, move |access| access.list_sessions(&request)),
             ListClaims => self.read(client, move |access| access.list_claims(&request)),
             // Redundancy, keepers and space.

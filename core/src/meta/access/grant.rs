@@ -25,6 +25,7 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeGrant) -> Result<Changed
     if after != before {
         grants::set(tx, id, principal, after)?;
     }
+    grants::record_maker(tx, id, principal, added & before & after)?;
     Ok(ChangedGrant { place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?), before, after })
 }
 

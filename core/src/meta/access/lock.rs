@@ -12,7 +12,7 @@ use crate::model::{FileTarget, ListEntry, Lock, LockMode, Right, Rights, SetClai
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
-    ClaimInfo, FindChanged, FindConflict, FindUnlinked, ListClaims, ListSessions, SessionInfo,
+    ClaimInfo, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, SessionInfo,
 };
 use std::time::Duration;
 
@@ -74,22 +74,22 @@ impl Access<'_> {
         Ok(visible)
     }
 
-    /// Returns those of the files that the caller cannot read with these revisions any more.
+    /// Returns those of the files that the caller can still read with these revisions.
     ///
     /// # Errors
     /// The request has too many files.
-    pub fn find_changed(&self, FindChanged { revisions }: &FindChanged) -> Result<Vec<InodeId>, MetadataError> {
+    pub fn find_unchanged(&self, FindUnchanged { revisions }: &FindUnchanged) -> Result<Vec<InodeId>, MetadataError> {
         if revisions.len() > CHECKED_INODES_MAX {
             return Err(Refusal::TooLarge.into());
         }
-        let mut changed = Vec::new();
+        let mut unchanged = Vec::new();
         for known in revisions {
             let target = FileTarget::Inode(known.inode);
             let is_current = self.permit(&target)?.rights.has(Right::Read)
                 && matches!(attribute::find_entry(self.view, &target)?, Some(ListEntry::File(file)) if file.revision() == *known);
-            changed.extend((!is_current).then_some(known.inode));
+            unchanged.extend(is_current.then_some(known.inode));
         }
-        Ok(changed)
+        Ok(unchanged)
     }
 
     /// Returns the length of the lease of a session of the caller.

@@ -69,7 +69,7 @@ fn record_change(
 ) -> Result<(), MetadataError> {
     let (rights, time) = (before.without(after), tx.counters.time);
     origin_ids(directory, principal, rights).for_each(|id| origin::delete(tx, id));
-    origin_ids(directory, principal, after.without(before)).try_for_each(|id| origin::set_to_caller(tx, id))?;
+    record_maker(tx, directory, principal, after.without(before))?;
     match principal {
         _ if rights.is_empty() => Ok(()),
         Principal::User(name) if revocation::is_revoked(&tx.state, &Revoked::User(name.clone()))? => Ok(()),
@@ -77,6 +77,16 @@ fn record_change(
             revocation::remember_deleted(tx, &Revoked::Rights { directory, principal: principal.clone(), rights, time })
         }
     }
+}
+
+/// Records that the caller has granted these rights. That includes rights that are granted again.
+pub fn record_maker(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    principal: &Principal,
+    rights: Rights,
+) -> Result<(), StateError> {
+    origin_ids(directory, principal, rights).try_for_each(|id| origin::set_to_caller(tx, id))
 }
 
 /// Returns the key of the origin of each of these rights.

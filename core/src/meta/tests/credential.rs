@@ -325,7 +325,7 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
 fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
     let mut machine = robbed();
     machine.wait(1000);
-    machine.change_rights(ROOT, "list,read,write", "");
+    machine.change_rights(ROOT, "list,write", "");
     let descent =
         Descent { ancestor: Ancestor::Key(key(2)), made_since: Some(START), caller: key(ROOT), running: [].into() };
     let rights = descent.plan(&machine.credentials()).into_iter().filter_map(|found| match found.info.credential {

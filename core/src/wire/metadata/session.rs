@@ -42,9 +42,9 @@ pub struct FindUnlinked {
     pub inodes: Vec<InodeId>,
 }
 
-/// Asks which of some files have other bytes now. The reply also has those that are gone, or that the caller may not read.
+/// Asks which of some files still have the known bytes. The reply has only files that the caller may read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FindChanged {
+pub struct FindUnchanged {
     /// The known revisions of at most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
     pub revisions: Vec<Revision>,
 }

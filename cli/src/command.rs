@@ -2,14 +2,12 @@
 
 pub mod bandwidth;
 pub mod build;
-pub mod client_failure;
 pub mod cluster_name;
 pub mod command_line;
 pub mod confirmation;
 pub mod connect;
 pub mod descent;
 pub mod exit;
-pub mod failure;
 pub mod help;
 pub mod interrupt;
 pub mod location;

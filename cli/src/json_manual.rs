@@ -24,7 +24,6 @@ use crate::verb::machine::invite::InvitationReport;
 use crate::verb::s3::bucket::BucketReport;
 use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
-use crate::view::json::tests::{directory_info, file_info};
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
     CredentialReport, DeletedListReport, DiagnosisReport, EntryReport, EventReport, FileReport, FsckReport,
@@ -32,6 +31,7 @@ use dfs_client::report::{
     PurgeReport, QuotaReport, SessionReport, SettingsReport, StatReport, StatusReport, TransferReport,
     TransferTotalsReport, UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
 };
+use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
 use schemars::JsonSchema;

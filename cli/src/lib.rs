@@ -7,7 +7,6 @@
 //! (`dfs-nodes` and the crates below it).
 
 mod command;
-mod dashboard;
 #[cfg(test)]
 mod json_manual;
 mod lab;
@@ -20,10 +19,9 @@ mod view;
 pub use lab::launcher::PortReservations;
 
 use command::command_line::CommandLine;
-use command::exit::Exit;
-use command::failure::Failure;
-use command::pasted_invitation;
-use local::local_file;
+use command::{exit, pasted_invitation};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
 use local::standard_stream::StandardOutput;
 use std::io::Write;
 use std::process::ExitCode;
@@ -38,7 +36,7 @@ pub fn main() -> ExitCode {
         output::note(format_args!("error: this is a bug at {place}: {cause}"));
     }));
     local_file::umask();
-    std::panic::catch_unwind(run).unwrap_or(Exit::Failure).into()
+    std::panic::catch_unwind(run).unwrap_or(exit::code(FailureKind::Other)).into()
 }
 
 /// Like [`main`], as the imagined next release that tests upgrade to. See [`FormatLevel::TRIAL`](dfs_core::format::FormatLevel::TRIAL).
@@ -48,13 +46,24 @@ pub fn main_of_next_release() -> ExitCode {
     main()
 }
 
-fn run() -> Exit {
+/// Checks the arguments of a command that a page or a message suggests. Runs nothing.
+///
+/// # Errors
+/// What is wrong with them.
+pub fn check_arguments<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+    match <CommandLine as clap::Parser>::try_parse_from(arguments) {
+        Err(error) if error.use_stderr() => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+fn run() -> u8 {
     view::terminal::adapt_output();
     match run_command() {
-        Ok(()) => Exit::Done,
+        Ok(()) => 0,
         Err(failure) => {
-            let _ = write!(std::io::stderr(), "{}", pasted_invitation::hide(&failure.to_string()));
-            failure.exit
+            let _ = write!(std::io::stderr(), "{}", pasted_invitation::hide(&output::failure_text(&failure)));
+            exit::code(failure.kind)
         }
     }
 }
@@ -71,7 +80,7 @@ fn run_command() -> Result<(), Failure> {
         Err(error) if error.use_stderr() => {
             let (text, hidden) = (error.to_string(), pasted_invitation::hide(&error.to_string()));
             let _ = if hidden == text { error.print() } else { write!(std::io::stderr(), "{hidden}") };
-            Err(Failure::new(Exit::Usage, ""))
+            Err(Failure::new(FailureKind::Usage, ""))
         }
         // Clap also returns the output of --help and --version as an error.
         Err(help) => StandardOutput.flush().and_then(|()| help.print()).map_err(|cause| Failure::output(&cause)),

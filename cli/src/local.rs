@@ -5,7 +5,6 @@ pub mod certificate;
 pub mod client_file;
 pub mod hard_link;
 pub mod link;
-pub mod local_file;
 pub mod local_tree;
 pub mod part_file;
 pub mod special_file;

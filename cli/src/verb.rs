@@ -9,11 +9,11 @@ mod man;
 pub mod node;
 pub mod s3;
 
-use crate::command::failure::Failure;
 use crate::lab::{bench, chaos, cluster, demo, sim};
 use access::{grant, groups, users, whoami};
 use admin::{dashboard, df, events, fsck, give_up, locks, meta, nodes, rebalance, settings, status, top, upgrade, why};
 use clap::Subcommand;
+use dfs_client::failure::Failure;
 use file::{
     abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication, stat,
     sync, umount, undelete, upload, verify,

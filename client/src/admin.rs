@@ -2,12 +2,14 @@
 
 mod credential;
 mod keeper;
+mod node_report;
 mod retirement;
 mod revocation;
 mod upgrade;
 
 pub use credential::PreparedDescent;
 pub use keeper::LostKeeper;
+pub use node_report::{Leaderless, NodeReport};
 pub use retirement::DrainProgress;
 pub use upgrade::UpgradeStatus;
 

@@ -30,7 +30,7 @@
 //! The types in [`report`] describe files and the cluster for operators, and can be serialised as JSON. A
 //! [`diagnosis`] says whether the cluster is healthy, and what to do if it is not.
 //!
-//! Deliberately absent: actors, databases, and everything that only the command line needs.
+//! Deliberately absent: actors, databases, arguments and terminals.
 
 mod access;
 mod access_key;
@@ -43,6 +43,7 @@ mod copying;
 pub mod diagnosis;
 mod download;
 mod error;
+pub mod failure;
 mod flow;
 mod hedging;
 mod invitation;
@@ -50,6 +51,7 @@ mod joining;
 mod keepers;
 mod leader;
 mod listing;
+pub mod local_file;
 mod memory;
 mod object;
 mod peer_health;
@@ -57,6 +59,8 @@ mod progress;
 mod removal;
 pub mod report;
 mod restoring;
+#[doc(hidden)]
+pub mod sample;
 mod session;
 mod settings;
 mod source;
@@ -71,7 +75,10 @@ mod writer;
 
 pub use access::{Grants, Users};
 pub use access_key::AccessKeys;
-pub use admin::{Admin, ClusterNodes, DrainProgress, LostKeeper, MemberDescriptions, PreparedDescent, UpgradeStatus};
+pub use admin::{
+    Admin, ClusterNodes, DrainProgress, Leaderless, LostKeeper, MemberDescriptions, NodeReport, PreparedDescent,
+    UpgradeStatus,
+};
 pub use bucket::Buckets;
 pub use client::Client;
 pub use copying::CopiedFiles;

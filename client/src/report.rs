@@ -16,6 +16,7 @@ mod file;
 mod fsck;
 mod group;
 mod keeper;
+pub mod moment;
 mod node;
 mod process;
 mod session;
@@ -26,6 +27,7 @@ mod transfer;
 mod upgrade;
 mod usage;
 mod verify;
+pub mod words;
 
 pub use access::*;
 pub use credential::*;

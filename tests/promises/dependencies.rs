@@ -15,7 +15,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"]),
-    ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes"]),
+    ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
+    ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes", "dfs-dashboard"]),
     (
         "dfs-sim",
         &[

@@ -1,9 +1,10 @@
 //! `--bwlimit`: limits the rate at which a command sends and receives the contents of files.
 
-use crate::command::connect::{self, ClusterArgs};
-use crate::command::failure::Failure;
+use crate::command::connect;
+use crate::command::connect::ClusterArgs;
 use crate::command::remote_path::RemotePath;
 use clap::Args;
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientSettings};
 use dfs_transport::world::World;
 use std::num::NonZeroU64;

@@ -3,9 +3,8 @@
 //! Each name is an entry of `~/.config/dfs/clusters/`: a symbolic link to a cluster directory or a cluster file, or a
 //! cluster directory itself. So there is no file that two commands could change at once.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::base_directory::BaseDirectory;
+use dfs_client::failure::{Failure, FailureKind};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fmt, fs, io};
@@ -96,10 +95,11 @@ impl ClusterNames {
         let Err(cause) = std::os::unix::fs::symlink(path, &entry) else { return Ok(()) };
         match self.find(name) {
             Some(present) if present == path => Ok(()),
-            Some(present) => {
-                Err(Failure::new(Exit::AlreadyExists, format_args!("{name} is the name of {}", present.display()))
-                    .hint(format_args!("choose another name, or run `dfs-cli cluster forget {name}` first")))
-            }
+            Some(present) => Err(Failure::new(
+                FailureKind::AlreadyExists,
+                format_args!("{name} is the name of {}", present.display()),
+            )
+            .hint(format_args!("choose another name, or run `dfs-cli cluster forget {name}` first"))),
             None => Err(Failure::local_file("create", &entry, &cause)),
         }
     }
@@ -114,7 +114,7 @@ impl ClusterNames {
     /// Returns the failure for a name that no cluster has.
     pub fn unknown(&self, name: &ClusterName) -> Failure {
         let known: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
-        let failure = Failure::new(Exit::NotFound, format_args!("no cluster has the name {name}"));
+        let failure = Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {name}"));
         if known.is_empty() {
             return failure.hint(format_args!("give it to one with `dfs-cli cluster add {name} DIR|FILE`"));
         }
@@ -143,11 +143,11 @@ mod tests {
         assert_eq!((names.find(&prod), names.all()), (None, Vec::new()));
         names.add(&prod, Path::new("/a")).unwrap();
         names.add(&prod, Path::new("/a")).unwrap();
-        assert_eq!(names.add(&prod, Path::new("/b")).unwrap_err().exit, Exit::AlreadyExists);
+        assert_eq!(names.add(&prod, Path::new("/b")).unwrap_err().kind, FailureKind::AlreadyExists);
         assert_eq!(names.all(), [(prod.clone(), PathBuf::from("/a"))]);
         assert!(names.unknown(&"test".parse().unwrap()).hint.unwrap().contains("prod"));
         assert_eq!(names.forget(&prod).unwrap(), Path::new("/a"));
-        assert_eq!(names.forget(&prod).unwrap_err().exit, Exit::NotFound);
+        assert_eq!(names.forget(&prod).unwrap_err().kind, FailureKind::NotFound);
     }
 
     #[test]
@@ -155,7 +155,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (names, prod) = (ClusterNames(directory.path().to_owned()), "prod".parse().unwrap());
         fs::write(directory.path().join("prod"), "").unwrap();
-        assert_eq!(names.forget(&prod).unwrap_err().exit, Exit::LocalFile);
+        assert_eq!(names.forget(&prod).unwrap_err().kind, FailureKind::LocalFile);
         assert_eq!(names.find(&prod), Some(directory.path().join("prod")));
     }
 }

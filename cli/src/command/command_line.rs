@@ -1,7 +1,6 @@
 //! The `dfs-cli` command line: name, version, help and commands.
 
 use crate::command::cluster_name::ClusterName;
-use crate::command::exit::Exit;
 use crate::command::help;
 use crate::verb::Verb;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -77,7 +76,7 @@ Examples:
   dfs-cli cluster down                      stop the cluster
 
 ";
-    examples.to_owned() + &Exit::help()
+    examples.to_owned() + &super::exit::help()
 }
 
 #[cfg(test)]
@@ -277,7 +276,10 @@ mod tests {
         ] {
             let error = parse(line).unwrap_err();
             assert!(error.to_string().contains(reason), "{line}: {error}");
-            assert_eq!(error.exit_code(), i32::from(Exit::Usage.number()));
+            assert_eq!(
+                error.exit_code(),
+                i32::from(crate::command::exit::code(dfs_client::failure::FailureKind::Usage))
+            );
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Asks the user before a command destroys data.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::world::World;
 use std::io::{self, IsTerminal, Write};
 
@@ -10,7 +9,7 @@ pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
     if is_confirmed || io::stdin().is_terminal() {
         return Ok(());
     }
-    Err(Failure::new(Exit::Usage, "cannot ask for confirmation: standard input is not a terminal")
+    Err(Failure::new(FailureKind::Usage, "cannot ask for confirmation: standard input is not a terminal")
         .hint("use --yes to go on without confirmation"))
 }
 
@@ -18,7 +17,7 @@ pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
 pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure> {
     let ask = move || ask(&question, |answer| io::stdin().read_line(answer));
     let answer = world.scope.blocking(ask).await.map_err(|_| Failure::interrupted())?;
-    answer.map_err(|cause| Failure::new(Exit::Usage, format_args!("cannot read the answer: {cause}")))
+    answer.map_err(|cause| Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}")))
 }
 
 /// Prints a question and waits for the answer. Standard error is not locked while waiting, so that another task can

@@ -1,12 +1,12 @@
 //! Finds the cluster that a command should use, and creates a client for it.
 
 use crate::command::cluster_name::ClusterName;
-use crate::command::failure::Failure;
 use crate::command::own_client_file;
 use crate::lab::launcher::Layout;
-use crate::view::moment;
 use clap::Args;
 use dfs_client::cluster::FILE_NAME;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment;
 use dfs_client::{Client, ClientSettings};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};

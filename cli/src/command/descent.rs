@@ -1,11 +1,10 @@
 //! What `certs revoke`, `users remove` and `nodes remove --host` do with the credentials that descend from what they end.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::view::moment::{parse_span, utc};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{parse_span, utc};
 use dfs_client::report::parse_utc;
 use dfs_client::{Client, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
@@ -48,8 +47,11 @@ impl DescentArgs {
                     Moment::Ago(age) => WallTime(now.0.saturating_sub(whole_milliseconds(age))),
                     Moment::At(time) if time <= now => time,
                     Moment::At(time) => {
-                        return Err(Failure::new(Exit::Usage, format_args!("{} UTC is in the future", utc(time)))
-                            .hint(format_args!("give --made-since in UTC; it is {} there", utc(now))));
+                        return Err(Failure::new(
+                            FailureKind::Usage,
+                            format_args!("{} UTC is in the future", utc(time)),
+                        )
+                        .hint(format_args!("give --made-since in UTC; it is {} there", utc(now))));
                     }
                 })
             }

@@ -1,7 +1,6 @@
 //! The signals that end a command: Ctrl-C (SIGINT), SIGTERM and a closed terminal (SIGHUP).
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use std::sync::LazyLock;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -20,7 +19,7 @@ impl Interrupt {
             let hangup = if *IGNORES_HANGUP { None } else { Some(signal(SignalKind::hangup())?) };
             Ok(Interrupt { signals, hangup })
         };
-        let failed = |cause| Failure::new(Exit::Failure, format_args!("cannot handle signals: {cause}"));
+        let failed = |cause| Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"));
         install().map_err(failed)
     }
 

@@ -3,9 +3,8 @@
 //! As in scp and rclone, `./a:b` is the local file `a:b`. So a mistyped name of a cluster never becomes a local directory.
 
 use crate::command::cluster_name::CURRENT_CLUSTER;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::remote_path::{RemotePath, split_cluster};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use std::ffi::OsStr;
 use std::fmt;
@@ -23,7 +22,7 @@ impl Location {
     /// Fails if the argument is empty, or begins with a name that no cluster has.
     pub fn parse(text: &OsStr) -> Result<Location, Failure> {
         let Some((cluster, _)) = split_cluster(text.as_bytes(), |_| true) else {
-            let empty = || Failure::new(Exit::Usage, "a path must not be empty");
+            let empty = || Failure::new(FailureKind::Usage, "a path must not be empty");
             return if text.is_empty() { Err(empty()) } else { Ok(Location::Local(text.into())) };
         };
         if let Some(Err(failure)) = cluster.map(|name| name.path()) {

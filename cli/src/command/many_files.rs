@@ -1,9 +1,8 @@
 //! Failures of commands that change many files, such as `delete -r`.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::output::note;
 use dfs_client::ClientError;
+use dfs_client::failure::{Failure, FailureKind};
 
 /// Maximum number of failures that are printed one by one. Further failures are only counted.
 const FAILURES_SHOWN_MAX: u64 = 20;
@@ -29,7 +28,7 @@ pub fn check_complete(done: &str, change: &str, failed: u64, stopped: Option<Cli
     }
     if failed > 0 {
         let message = format!("{done}; {failed} could not be {change}");
-        return Err(Failure::new(Exit::Failure, message).hint("run the same command again to retry"));
+        return Err(Failure::new(FailureKind::Other, message).hint("run the same command again to retry"));
     }
     Ok(())
 }

@@ -1,8 +1,7 @@
 //! Sets up a node in this process: for `node`, and for a moment in `init` and `meta recover`.
 
 use crate::command::build;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_nodes::settings::{MetricsListen, NodeSettings};
 use dfs_nodes::{Environment, EnvironmentError, Node};
 
@@ -23,7 +22,8 @@ pub async fn with_node<T>(
 ) -> Result<T, Failure> {
     let environment = open_without_metrics(&settings)?;
     let scope = environment.world.scope.clone();
-    let node = dfs_nodes::start(settings, environment).await.map_err(|error| Failure::new(Exit::Failure, error))?;
+    let node =
+        dfs_nodes::start(settings, environment).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
     let outcome = work(&node).await;
     scope.enter(node.stop()).await;
     outcome
@@ -31,10 +31,10 @@ pub async fn with_node<T>(
 
 /// Converts the error of creating the environment of a node.
 fn unusable(error: EnvironmentError) -> Failure {
-    let exit = match &error {
-        EnvironmentError::Settings(_) => Exit::Usage,
-        EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => Exit::LocalFile,
-        EnvironmentError::Metrics { .. } => Exit::Failure,
+    let kind = match &error {
+        EnvironmentError::Settings(_) => FailureKind::Usage,
+        EnvironmentError::Identity(_) | EnvironmentError::Data { .. } => FailureKind::LocalFile,
+        EnvironmentError::Metrics { .. } => FailureKind::Other,
     };
-    Failure::new(exit, error)
+    Failure::new(kind, error)
 }

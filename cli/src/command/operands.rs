@@ -1,8 +1,7 @@
 //! Commands with several positional arguments: which one is the target, and what happens if some of them fail.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::output::note;
+use dfs_client::failure::{Failure, FailureKind};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -19,7 +18,7 @@ pub fn check_target(sources: usize, target: impl Display, is_directory: bool) ->
     if sources == 1 || is_directory {
         return Ok(());
     }
-    Err(Failure::new(Exit::Usage, format_args!("the target {target} is not a directory"))
+    Err(Failure::new(FailureKind::Usage, format_args!("the target {target} is not a directory"))
         .hint("with several sources, give a directory as the last argument; end it with / if it is new"))
 }
 
@@ -30,8 +29,10 @@ pub fn check_distinct<T: Ord>(
 ) -> Result<(), Failure> {
     let mut known = BTreeSet::new();
     match targets.into_iter().find_map(|target| known.replace(target)) {
-        Some(target) => Err(Failure::new(Exit::Usage, format_args!("several sources would become {}", shown(&target)))
-            .hint("give them different targets, in separate commands")),
+        Some(target) => {
+            Err(Failure::new(FailureKind::Usage, format_args!("several sources would become {}", shown(&target)))
+                .hint("give them different targets, in separate commands"))
+        }
         None => Ok(()),
     }
 }
@@ -42,20 +43,20 @@ pub async fn for_each<T>(
     arguments: &[T],
     mut action: impl AsyncFnMut(&T) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut exits = Vec::new();
+    let mut kinds = Vec::new();
     for argument in arguments {
         let Err(failure) = action(argument).await else { continue };
-        match failure.exit {
-            Exit::Done if !exits.is_empty() => break,
-            Exit::Done | Exit::Unavailable | Exit::Interrupted => return Err(failure),
+        match failure.kind {
+            FailureKind::OutputClosed if !kinds.is_empty() => break,
+            FailureKind::OutputClosed | FailureKind::Unavailable | FailureKind::Interrupted => return Err(failure),
             _ if arguments.len() == 1 => return Err(failure),
-            exit => exits.push(exit),
+            kind => kinds.push(kind),
         }
-        note(failure.to_string().trim_end());
+        note(crate::view::output::failure_text(&failure).trim_end());
     }
-    let Some(first) = exits.first() else { return Ok(()) };
-    let exit = if exits.iter().all(|exit| exit == first) { *first } else { Exit::Failure };
-    Err(Failure::new(exit, format_args!("{} of {} arguments failed", exits.len(), arguments.len())))
+    let Some(first) = kinds.first() else { return Ok(()) };
+    let kind = if kinds.iter().all(|kind| kind == first) { *first } else { FailureKind::Other };
+    Err(Failure::new(kind, format_args!("{} of {} arguments failed", kinds.len(), arguments.len())))
 }
 
 #[cfg(test)]
@@ -67,25 +68,28 @@ mod tests {
         assert_eq!(split_target(&[1]), (&[1][..], None));
         assert_eq!(split_target(&[1, 2, 3]), (&[1, 2][..], Some(&3)));
         assert!(check_target(1, "a", false).is_ok() && check_target(2, "a", true).is_ok());
-        assert_eq!(check_target(2, "a", false).unwrap_err().exit, Exit::Usage);
+        assert_eq!(check_target(2, "a", false).unwrap_err().kind, FailureKind::Usage);
         assert!(check_distinct([1, 2], i32::to_string).is_ok());
         assert_eq!(check_distinct([1, 2, 1], i32::to_string).unwrap_err().message, "several sources would become 1");
     }
 
     #[tokio::test]
     async fn a_failure_does_not_stop_the_other_arguments_unless_the_cluster_is_away() {
-        let run = async |exits: &[Option<Exit>]| {
+        let run = async |kinds: &[Option<FailureKind>]| {
             let mut tried = 0;
-            let outcome = for_each(exits, async |exit| {
+            let outcome = for_each(kinds, async |kind| {
                 tried += 1;
-                exit.map_or(Ok(()), |exit| Err(Failure::new(exit, "broken")))
+                kind.map_or(Ok(()), |kind| Err(Failure::new(kind, "broken")))
             });
-            let exit = outcome.await.err().map(|failure| failure.exit);
-            (exit, tried)
+            let kind = outcome.await.err().map(|failure| failure.kind);
+            (kind, tried)
         };
         assert_eq!(run(&[None, None]).await, (None, 2));
-        assert_eq!(run(&[Some(Exit::NotFound), None]).await, (Some(Exit::NotFound), 2));
-        assert_eq!(run(&[Some(Exit::NotFound), Some(Exit::Refused)]).await, (Some(Exit::Failure), 2));
-        assert_eq!(run(&[Some(Exit::Unavailable), None]).await, (Some(Exit::Unavailable), 1));
+        assert_eq!(run(&[Some(FailureKind::NotFound), None]).await, (Some(FailureKind::NotFound), 2));
+        assert_eq!(
+            run(&[Some(FailureKind::NotFound), Some(FailureKind::Refused)]).await,
+            (Some(FailureKind::Other), 2)
+        );
+        assert_eq!(run(&[Some(FailureKind::Unavailable), None]).await, (Some(FailureKind::Unavailable), 1));
     }
 }

@@ -1,15 +1,13 @@
 //! The client file that `init`, `join` and `certs admin` write for the user who runs them.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::lab::launcher::Layout;
 use crate::local::base_directory::BaseDirectory;
-use crate::local::local_file;
 use crate::machine::directory::MachineArgs;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::Client;
 use dfs_client::cluster::{ClusterFile, FILE_NAME, Pem};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, local_file};
 use dfs_core::id::ClusterId;
 use dfs_transport::address::HostAddress;
 use dfs_transport::identity::Identity;
@@ -45,7 +43,7 @@ impl OwnFileArgs {
 
 /// Returns the failure for a file that is in the way.
 pub fn exists(path: &Path) -> Failure {
-    Failure::new(Exit::AlreadyExists, format_args!("{} already exists", path.display()))
+    Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
         .hint("choose another file with --client-file")
 }
 
@@ -60,7 +58,7 @@ pub fn write(
     let [ca, certificate, key] =
         [certificates_pem([identity.root()]), identity.certificate_pem(), key.to_pem()].map(Pem::Text);
     let file = ClusterFile { path: path.to_owned(), cluster: Some(cluster), addresses, ca, certificate, key };
-    let values = toml::to_string(&file).map_err(|error| Failure::new(Exit::Failure, error))?;
+    let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
     let text = format!(
         "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
          # Commands renew its certificate and its addresses by themselves.\n{values}",

@@ -4,14 +4,12 @@
 //! with `dfs:`, or with the name of a cluster and a colon. Any other colon is part of the name, but a new name
 //! must not begin like that of a cluster. The option `--name` takes a name literally.
 
-use crate::command::client_failure::where_to_look;
 use crate::command::cluster_name::{CURRENT_CLUSTER, ClusterName};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use dfs_client::failure::{Failure, FailureKind, where_to_look};
 use dfs_client::{Client, ClientError, FileName, FileTarget, InodeId, NameBytes};
 use dfs_core::name::InvalidName;
 use dfs_core::wire::metadata::ListEntry;
@@ -87,7 +85,7 @@ impl RemotePath {
     pub fn from_argument(text: &OsStr) -> Result<RemotePath, Failure> {
         RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()).map_err(|error| {
             let text = NameBytes::from(text);
-            Failure::new(Exit::Usage, format_args!("{text:?} is not a valid name in the cluster: {error}"))
+            Failure::new(FailureKind::Usage, format_args!("{text:?} is not a valid name in the cluster: {error}"))
         })
     }
 
@@ -111,9 +109,9 @@ impl RemotePath {
         let bare = self.name.as_ref().filter(|_| self.is_bare);
         match bare.and_then(|name| split_cluster(name.as_bytes(), |_| true)) {
             Some((Some(cluster), _)) => {
-                Err(Failure::new(Exit::NotFound, format_args!("no cluster has the name {cluster}")).hint(format_args!(
-                    "see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}"
-                )))
+                Err(Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {cluster}")).hint(
+                    format_args!("see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}"),
+                ))
             }
             _ => Ok(()),
         }
@@ -132,7 +130,7 @@ impl RemotePath {
     /// Returns the name. Fails for the root.
     pub fn below_root(&self) -> Result<&FileName, Failure> {
         self.name.as_ref().ok_or_else(|| {
-            Failure::new(Exit::Usage, "this command does not take the root, or an empty name")
+            Failure::new(FailureKind::Usage, "this command does not take the root, or an empty name")
                 .hint("name a file or directory; `dfs-cli ls` shows them")
         })
     }
@@ -151,7 +149,7 @@ impl RemotePath {
     pub fn join(&self, base: &[u8]) -> Result<FileName, Failure> {
         let name = NameBytes::concat(&[&self.prefix()[..], base]);
         FileName::new(&name)
-            .map_err(|error| Failure::new(Exit::Usage, format_args!("{name:?} is not a valid name: {error}")))
+            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}")))
     }
 
     /// Returns the file with this name, if a file can be meant, and then the directory.
@@ -177,7 +175,7 @@ impl RemotePath {
 
     pub fn not_found(&self) -> Failure {
         let what = if self.has_slash { "directory" } else { "file or directory" };
-        Failure::new(Exit::NotFound, format_args!("no such {what}: {self}")).hint(where_to_look(&self.prefix()))
+        Failure::new(FailureKind::NotFound, format_args!("no such {what}: {self}")).hint(where_to_look(&self.prefix()))
     }
 
     /// Does something with a file. If this is a directory instead, the failure says so and has the advice `hint`.
@@ -196,7 +194,7 @@ impl RemotePath {
         };
         match self.select(client).await {
             Ok(Selection::Prefix(_)) => {
-                Err(Failure::new(Exit::NotFound, format_args!("{self} is a directory, not a file")).hint(hint))
+                Err(Failure::new(FailureKind::NotFound, format_args!("{self} is a directory, not a file")).hint(hint))
             }
             _ => Err(missing),
         }
@@ -236,7 +234,7 @@ impl ClusterArgs {
         let mut clusters = paths.into_iter().map(|path| path.cluster.as_ref());
         let first = clusters.next().flatten();
         if clusters.any(|cluster| cluster != first) {
-            return Err(Failure::new(Exit::Usage, "this command works on one cluster at a time")
+            return Err(Failure::new(FailureKind::Usage, "this command works on one cluster at a time")
                 .hint("write the same CLUSTER: before all names, or use --cluster"));
         }
         first.map_or_else(|| Ok(self.clone()), |name| self.named(name))
@@ -289,6 +287,6 @@ pub mod tests {
     #[test]
     fn a_command_works_on_one_cluster() {
         assert!(ClusterArgs::default().of(&[path("a"), path("dfs:b")]).is_ok());
-        assert_eq!(ClusterArgs::default().of(&[path("a"), path("prod:b")]).unwrap_err().exit, Exit::Usage);
+        assert_eq!(ClusterArgs::default().of(&[path("a"), path("prod:b")]).unwrap_err().kind, FailureKind::Usage);
     }
 }

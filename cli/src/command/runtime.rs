@@ -1,9 +1,8 @@
 //! Runs a command in a single-threaded Tokio runtime, and ends it on signals such as Ctrl-C.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::world::World;
 use std::pin::Pin;
 
@@ -21,7 +20,7 @@ pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Fai
         .enable_all()
         .max_blocking_threads(threads)
         .build()
-        .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot start a runtime: {cause}")))?;
+        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}")))?;
     // With a boxed future, the compiler generates the code of the runtime once, not once per command.
     let work: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(work);
     let outcome = runtime.block_on(work);
@@ -70,7 +69,7 @@ pub async fn blocking<T: Send + 'static>(
     world: &World,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    world.scope.blocking(work).await.map_err(|_| Failure::new(Exit::Failure, "the command was stopped"))
+    world.scope.blocking(work).await.map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
 }
 
 /// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process

@@ -13,13 +13,13 @@ mod usage;
 mod work;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
-use crate::view::moment::parse_span;
 use crate::view::output::{note, show};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use compare::{Comparison, Runs};
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::parse_span;
 use dfs_core::unit::ByteCount;
 use floor::{Parts, PartsBench};
 use report::{Report, TaskResult};

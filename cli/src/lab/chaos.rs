@@ -5,13 +5,12 @@ pub mod verdict;
 mod workload;
 
 use super::cluster::DirectoryArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime::run;
-use crate::view::moment::parse_span;
 use crate::view::output::{note, show};
 use clap::{Args, ValueEnum};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::parse_span;
 use dfs_client::{ClientSettings, World};
 use dfs_core::id::{NodeName, Role};
 use experiment::Experiments;
@@ -103,8 +102,10 @@ impl ChaosArgs {
             (fault, Some(_)) => Some(format!("{fault} needs a storage node")),
             (fault, None) => Some(format!("name a node, as in `dfs-cli chaos {fault} storage-2`")),
         };
-        wrong
-            .map_or_else(|| run(async |world| self.inject(&world).await), |wrong| Err(Failure::new(Exit::Usage, wrong)))
+        wrong.map_or_else(
+            || run(async |world| self.inject(&world).await),
+            |wrong| Err(Failure::new(FailureKind::Usage, wrong)),
+        )
     }
 
     async fn inject(&self, world: &World) -> Result<(), Failure> {

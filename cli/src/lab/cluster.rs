@@ -7,14 +7,13 @@ mod up;
 use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::confirmation::confirmed;
 use crate::command::connect::{ClusterArgs, ClusterChoice};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::{run, run_interruptible};
 use crate::lab::launcher::{Launcher, Layout, LocalNode, RequestedShape};
 use crate::local::base_directory::BaseDirectory;
 use crate::view::output::{note, print, show};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::NodeName;
 use dfs_transport::world::World;
 use schemars::JsonSchema;
@@ -164,7 +163,7 @@ impl DirectoryArgs {
         if layout.client() == path && layout.record().exists() {
             return Launcher::new(world, layout.root(), false);
         }
-        Err(Failure::new(Exit::Usage, format_args!("{} does not belong to a local cluster", path.display()))
+        Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
             .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
     }
 
@@ -243,7 +242,7 @@ impl ClusterVerb {
                 let asks = purge && has_data && !yes && std::io::stdin().is_terminal();
                 if asks && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await?
                 {
-                    return Err(Failure::new(Exit::Failure, "nothing was stopped or deleted"));
+                    return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
                 }
                 let stopped = if purge { launcher.purge().await? } else { launcher.down().await? };
                 let nodes = count(stopped.len() as u64, "node", "nodes");

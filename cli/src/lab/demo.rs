@@ -6,8 +6,6 @@
 
 mod journal;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_interruptible;
 use crate::lab::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
 use crate::local::part_file::PartFile;
@@ -17,6 +15,7 @@ use crate::verb::file::upload::{base_name, open};
 use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, summary};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings, DownloadRequest, UploadRequest};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
@@ -61,7 +60,7 @@ impl DemoArgs {
         let file = self.file.clone().map_or_else(own, Ok)?;
         // An unusable file is reported before the cluster starts.
         open(world, &file).await?;
-        let fallback = || FileName::new("file").map_err(|error| Failure::new(Exit::Failure, error));
+        let fallback = || FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error));
         // The key of an object is text.
         let is_text = |name: &FileName| name.to_string().as_bytes() == name.as_bytes();
         let name = base_name(&file).ok().filter(is_text).map_or_else(fallback, Ok)?;
@@ -140,7 +139,7 @@ async fn play(
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     let nodes = client.admin().nodes().await?.storage;
     let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
-    let fullest = fullest.ok_or_else(|| Failure::new(Exit::Failure, "the cluster has no storage node"))?;
+    let fullest = fullest.ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
     for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
         let started = Instant::now();
         launcher.kill(name).await?;
@@ -152,7 +151,8 @@ async fn play(
 
     let copy = directory.path.join("copy");
     download(world, &client, name, &copy, expected, journal).await?;
-    let second = FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(Exit::Failure, error))?;
+    let second =
+        FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(FailureKind::Other, error))?;
     upload(world, &client, file, &second, journal).await?;
     download(world, &client, &second, &copy, expected, journal).await?;
     get_object(world, launcher, &client, &second, expected, journal).await?;
@@ -185,7 +185,10 @@ async fn get_object(
         .fetch(Request::new("GET", &name.to_string()), receive)
         .await?;
     if Digest(hasher.finalize().into()) != expected {
-        return Err(Failure::new(Exit::Integrity, format_args!("the gateway has returned other bytes for {name}")));
+        return Err(Failure::new(
+            FailureKind::Integrity,
+            format_args!("the gateway has returned other bytes for {name}"),
+        ));
     }
     journal.add("S3 GET", format!("s3://{name}: {}; SHA-256 is identical", summary(size, started.elapsed())), started);
     Ok(())
@@ -225,7 +228,7 @@ async fn download(
     let found = sha256(world, copy).await?;
     std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
     if found != expected {
-        return Err(Failure::new(Exit::Integrity, format_args!("the bytes of {name} have changed")));
+        return Err(Failure::new(FailureKind::Integrity, format_args!("the bytes of {name} have changed")));
     }
     journal.add("download", format!("{name}: {}; SHA-256 is identical", summary(file.size, took)), started);
     Ok(())
@@ -242,7 +245,8 @@ async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
             }
         }
     };
-    let hashed = world.scope.blocking(hash).await.map_err(|_| Failure::new(Exit::Failure, "the demo was stopped"))?;
+    let hashed =
+        world.scope.blocking(hash).await.map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
     hashed.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
 }
 

@@ -27,11 +27,9 @@ pub use process::Process;
 pub use shape::{RequestedShape, Shape};
 
 use crate::command::connect;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::certificate::CertificateDirectory;
-use crate::local::local_file;
-use dfs_client::{Client, ClientSettings};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientSettings, local_file};
 use dfs_core::id::{NodeId, NodeName};
 use dfs_transport::world::World;
 use lock::DirectoryLock;
@@ -126,7 +124,7 @@ impl Launcher {
         if shape != old.with_gateways(old.gateways().max(shape.gateways()))? {
             let (metadata, storage, gateways) = (old.metadata(), old.storage(), old.gateways());
             let message = format!("the cluster in {} has {old}", self.layout.root().display());
-            return Err(Failure::new(Exit::Usage, message).hint(format_args!(
+            return Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
                 "use -m {metadata} -s {storage} -g {gateways}, or another name or directory with --cluster"
             )));
         }
@@ -167,7 +165,9 @@ impl Launcher {
     fn create_record(&self, shape: Shape) -> Result<ClusterRecord, Failure> {
         if !self.layout.is_empty()? {
             let message = format!("{} contains other files and no cluster", self.layout.root().display());
-            return Err(Failure::new(Exit::AlreadyExists, message).hint("use another name or directory with --cluster"));
+            return Err(
+                Failure::new(FailureKind::AlreadyExists, message).hint("use another name or directory with --cluster")
+            );
         }
         let record = ClusterRecord { shape, ports: self.choose_ports(shape, BTreeMap::new())?, cluster: None };
         record.write(&self.layout.record())?;
@@ -210,7 +210,7 @@ impl Launcher {
 
     fn record(&self) -> Result<ClusterRecord, Failure> {
         ClusterRecord::read(&self.layout.record())?.ok_or_else(|| {
-            Failure::new(Exit::NotFound, format_args!("there is no cluster in {}", self.layout.root().display()))
+            Failure::new(FailureKind::NotFound, format_args!("there is no cluster in {}", self.layout.root().display()))
                 .hint("start one with `dfs-cli cluster up`, or choose another with --cluster")
         })
     }
@@ -222,7 +222,7 @@ impl Launcher {
             return Ok(record);
         }
         let message = format!("there is no node {name}: the cluster has {}", record.shape);
-        Err(Failure::new(Exit::NotFound, message).hint("`dfs-cli cluster status` lists all nodes"))
+        Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli cluster status` lists all nodes"))
     }
 
     /// Returns the last `count` lines of a node's log.

@@ -1,8 +1,7 @@
 //! `sim`: runs the simulator. The simulator is a separate program because it replaces functions of the C library.
 
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind, plain};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
@@ -32,11 +31,11 @@ impl SimArgs {
         let directory = own.as_deref().and_then(Path::parent);
         let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
             let message = format!("found no {PROGRAM} next to this program or in the PATH");
-            return Err(Failure::new(Exit::NotFound, message).hint("build it: cargo build --release -p dfs-sim"));
+            return Err(Failure::new(FailureKind::NotFound, message).hint("build it: cargo build --release -p dfs-sim"));
         };
         // `exec` replaces this process, and returns only if it fails.
         let cause = Command::new(&program).args(self.arguments).exec();
-        Err(Failure::new(Exit::Failure, format_args!("cannot run {}: {}", program.display(), plain(&cause))))
+        Err(Failure::new(FailureKind::Other, format_args!("cannot run {}: {}", program.display(), plain(&cause))))
     }
 }
 

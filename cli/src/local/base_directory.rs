@@ -1,7 +1,6 @@
 //! The directories in which this program keeps a user's files (XDG Base Directory Specification).
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -31,7 +30,7 @@ impl BaseDirectory {
         let absolute = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let base = absolute(own).or_else(|| absolute("HOME").map(|home| home.join(below_home)));
         base.map(|base| base.join("dfs")).ok_or_else(|| {
-            Failure::new(Exit::Usage, format_args!("neither HOME nor {own} is set"))
+            Failure::new(FailureKind::Usage, format_args!("neither HOME nor {own} is set"))
                 .hint("set one of them, or give the path of the cluster with --cluster")
         })
     }
@@ -55,7 +54,7 @@ mod tests {
         assert_eq!(state(Some("/state"), Some("/home/a")).unwrap(), Path::new("/state/dfs"));
         assert_eq!(state(None, Some("/home/a")).unwrap(), Path::new("/home/a/.local/state/dfs"));
         assert_eq!(state(Some("state"), Some("/h")).unwrap(), Path::new("/h/.local/state/dfs"));
-        assert_eq!(state(None, None).unwrap_err().exit, Exit::Usage);
+        assert_eq!(state(None, None).unwrap_err().kind, FailureKind::Usage);
         let configuration = directory(BaseDirectory::Configuration, Some("/state"), Some("/h"));
         assert_eq!(configuration.unwrap(), Path::new("/h/.config/dfs"));
     }

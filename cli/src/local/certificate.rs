@@ -6,14 +6,12 @@
 //!
 //! Deliberately absent: how certificates are made (`dfs_transport::authority`).
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
-use crate::view::moment::utc;
 use crate::view::output::note;
-use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
 use dfs_client::diagnosis::EXPIRY_WARNING;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{remaining, utc};
+use dfs_client::{ClientError, local_file};
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_transport::authority::{Authority, AuthorityError, CertificateSummary, describe};
@@ -61,7 +59,7 @@ impl CertificateDirectory {
     pub fn create_authority(&self, world: &World) -> Result<IdentityFiles, Failure> {
         let files = self.files("ca");
         refuse_existing(&files)?;
-        let authority = Authority::create(world).map_err(|error| Failure::new(Exit::Failure, error))?;
+        let authority = Authority::create(world).map_err(|error| Failure::new(FailureKind::Other, error))?;
         self.write(&files, authority.certificate_pem(), &authority.key_pem())?;
         Ok(files)
     }
@@ -70,8 +68,11 @@ impl CertificateDirectory {
         let files = self.files("ca");
         if !files.certificate.exists() && !files.key.exists() {
             let directory = self.0.display();
-            return Err(Failure::new(Exit::NotFound, format_args!("there is no certificate authority in {directory}"))
-                .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("there is no certificate authority in {directory}"),
+            )
+            .hint(format_args!("create one with `dfs-cli certs ca --dir {directory}`")));
         }
         Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
             let path = if matches!(cause, AuthorityError::NotItsKey) { files.key } else { files.certificate };
@@ -84,7 +85,7 @@ impl CertificateDirectory {
         let (authority, now) = (self.authority()?, world.wall_clock.now());
         let expires = inspect(&self.files("ca").certificate)?.not_after;
         match authority_warning(expires, now) {
-            Some(warning) if expires <= now => return Err(Failure::new(Exit::LocalFile, warning)),
+            Some(warning) if expires <= now => return Err(Failure::new(FailureKind::LocalFile, warning)),
             Some(warning) => note(format_args!("warning: {warning}")),
             None => {}
         }
@@ -96,7 +97,7 @@ impl CertificateDirectory {
         let authority = self.valid_authority(world)?;
         // The authority checks the name before it becomes part of a path.
         let issued = authority.issue(role, name, DAY * days, world.wall_clock.now());
-        let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
         let files = self.files(&format!("{role}-{name}"));
         refuse_existing(&files)?;
         self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
@@ -112,7 +113,7 @@ impl CertificateDirectory {
                 read(&certificate).ok().filter(|pem| authority.has_issued(pem)).and_then(|pem| describe(&pem).ok());
             let Some(CertificateSummary { role: Some(role), name, .. }) = old else { continue };
             let issued = authority.issue(role, &name, DAY * days, world.wall_clock.now());
-            let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+            let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
             let files = IdentityFiles { key: certificate.with_extension("key"), certificate };
             self.keep(&read(&files.certificate)?)?;
             self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
@@ -146,7 +147,7 @@ impl CertificateDirectory {
                 && remaining(inspect(&files.certificate)?.not_after, now) > RENEW_BEFORE;
             if !is_valid {
                 let issued = authority.issue(role, &name, DAY * 365, now);
-                let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+                let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
                 self.write(&files, &issued.certificate_pem, &issued.key_pem)?;
                 created.push(files.certificate);
             }
@@ -156,7 +157,7 @@ impl CertificateDirectory {
 
     /// Keeps a copy of a certificate in `issued/`, and returns its contents.
     pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
-        let summary = describe(certificate).map_err(|error| Failure::new(Exit::Failure, error))?;
+        let summary = describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let directory = self.0.join(ISSUED);
         create_private(&directory)?;
         local_file::replace(&directory.join(format!("{}.pem", summary.key)), certificate.as_bytes(), 0o644)?;
@@ -198,11 +199,6 @@ fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths)
 }
 
-/// Returns how long a certificate remains valid. Zero if it has expired.
-pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
-    Duration::from_millis(not_after.0.saturating_sub(now.0))
-}
-
 /// Returns a warning if the certificate of the authority has less than 30 days left. Renewing other certificates does not help.
 fn authority_warning(expires: WallTime, now: WallTime) -> Option<String> {
     let state = if expires <= now { "expired at" } else { "is valid only until" };
@@ -222,17 +218,21 @@ pub fn inspect(path: &Path) -> Result<CertificateSummary, Failure> {
 fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(|cause| {
         let failure = Failure::local_file("read", path, &cause);
-        if cause.kind() == io::ErrorKind::NotFound { Failure { exit: Exit::NotFound, ..failure } } else { failure }
+        if cause.kind() == io::ErrorKind::NotFound {
+            Failure { kind: FailureKind::NotFound, ..failure }
+        } else {
+            failure
+        }
     })
 }
 
 fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
-    Failure::new(Exit::LocalFile, format_args!("{}: {cause}", path.display()))
+    Failure::new(FailureKind::LocalFile, format_args!("{}: {cause}", path.display()))
 }
 
 fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
     match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok()) {
-        Some(path) => Err(Failure::new(Exit::AlreadyExists, format_args!("{} already exists", path.display()))
+        Some(path) => Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
             .hint("remove it first, or use another directory with --dir")),
         None => Ok(()),
     }
@@ -307,12 +307,12 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let directory = CertificateDirectory::new(parent.path());
         let nobody = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
-        assert_eq!(nobody.exit, Exit::NotFound);
+        assert_eq!(nobody.kind, FailureKind::NotFound);
         directory.create_authority(&world).unwrap();
-        assert_eq!(directory.create_authority(&world).unwrap_err().exit, Exit::AlreadyExists);
+        assert_eq!(directory.create_authority(&world).unwrap_err().kind, FailureKind::AlreadyExists);
         directory.issue(&world, Role::Client, "me", 365).unwrap();
         let again = directory.issue(&world, Role::Client, "me", 365).unwrap_err();
-        assert_eq!(again.exit, Exit::AlreadyExists);
+        assert_eq!(again.kind, FailureKind::AlreadyExists);
         assert!(directory.issue(&world, Role::Client, "../me", 365).is_err());
         assert!(directory.issue(&world, Role::Storage, "one", 365).is_err());
     }

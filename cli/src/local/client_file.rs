@@ -3,14 +3,12 @@
 //! Issuing has two steps, so that a command can check everything before it changes the cluster.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::certificate::{CertificateDirectory, DAY};
-use crate::local::local_file;
 use clap::Args;
 use dfs_client::cluster::{ClusterFile, Pem};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::rfc3339;
-use dfs_client::{Client, ClientError};
+use dfs_client::{Client, ClientError, local_file};
 use dfs_core::id::{ClusterId, Role};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::KeyHolder;
@@ -88,7 +86,7 @@ impl ClientFileArgs {
     ) -> Result<PreparedClientFile, Failure> {
         let Some(ca_dir) = self.ca_dir.clone().or_else(|| authority_directory(&own)) else {
             return Err(Failure::new(
-                Exit::NotFound,
+                FailureKind::NotFound,
                 "a client file needs the key of the authority, which was not found",
             )
             .hint("name the directory with ca.pem and ca.key with --ca-dir"));
@@ -98,11 +96,11 @@ impl ClientFileArgs {
         let ca = own.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
         if !authority.has_issued(&own.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?) {
             let message = format!("the authority in {} is not that of this cluster", ca_dir.display());
-            return Err(Failure::new(Exit::Usage, message).hint("choose another directory with --ca-dir"));
+            return Err(Failure::new(FailureKind::Usage, message).hint("choose another directory with --ca-dir"));
         }
         // The authority checks the name before it becomes part of a path.
         let issued = authority.issue(role, name, DAY * self.days, world.wall_clock.now());
-        let issued = issued.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let issued = issued.map_err(|error| Failure::new(FailureKind::Usage, error))?;
         let path = self.output.clone().unwrap_or_else(|| format!("{name}.toml").into());
         check_free(&path)?;
         check_writable(&ca_dir)?;
@@ -125,7 +123,7 @@ impl PreparedClientFile {
     pub fn write(self) -> Result<IssuedClientFile, Failure> {
         let PreparedClientFile { file, directory } = self;
         let summary = directory.keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
-        let values = toml::to_string(&file).map_err(|error| Failure::new(Exit::Failure, error))?;
+        let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let text = format!(
             "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
              # Use it with `dfs-cli … --cluster FILE`, or give it a name with `dfs-cli cluster add NAME FILE`.\n{values}",
@@ -154,7 +152,7 @@ pub fn authority_directory(file: &ClusterFile) -> Option<PathBuf> {
 
 fn check_free(path: &Path) -> Result<(), Failure> {
     if path.symlink_metadata().is_ok() {
-        return Err(Failure::new(Exit::AlreadyExists, format_args!("{} already exists", path.display()))
+        return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
             .hint("choose another file with --output"));
     }
     check_writable(local_file::directory_of(path))
@@ -183,13 +181,13 @@ mod tests {
             let arguments = ClientFileArgs { output: Some(output.into()), days: 1, ca_dir: ca_dir.map(Into::into) };
             arguments.prepare_from(&world, own.clone(), ClusterId(7), Role::Client, name)
         };
-        assert_eq!(prepare(&path, Some(other.path()), "alice").unwrap_err().exit, Exit::Usage);
-        assert_eq!(prepare(&path, None, "../alice").unwrap_err().exit, Exit::Usage);
-        assert_eq!(prepare(&path.join("a"), None, "alice").unwrap_err().exit, Exit::LocalFile);
+        assert_eq!(prepare(&path, Some(other.path()), "alice").unwrap_err().kind, FailureKind::Usage);
+        assert_eq!(prepare(&path, None, "../alice").unwrap_err().kind, FailureKind::Usage);
+        assert_eq!(prepare(&path.join("a"), None, "alice").unwrap_err().kind, FailureKind::LocalFile);
         let prepared = prepare(&path, None, "alice").unwrap();
         assert!(!path.exists() && !format!("{prepared:?}").contains("PRIVATE"));
         let issued = prepared.write().unwrap();
-        assert_eq!(prepare(&path, None, "alice").unwrap_err().exit, Exit::AlreadyExists);
+        assert_eq!(prepare(&path, None, "alice").unwrap_err().kind, FailureKind::AlreadyExists);
         let listed = CertificateDirectory::new(home.path()).list().unwrap();
         assert_eq!((listed[0].name.as_str(), listed[0].key.to_string()), ("alice", issued.key.clone()));
 

@@ -1,9 +1,9 @@
 //! Hard links in directories that are uploaded or downloaded. The first name of a file is transferred, and the others
 //! are linked to it.
 
-use crate::local::local_file::rename_durably;
 use crate::local::special_file::{check_replaceable, file_type};
 use crate::view::output::note;
+use dfs_client::local_file::rename_durably;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -127,7 +127,7 @@ pub fn replace(path: &Path, temporary: &Path, first: &Path) -> io::Result<bool> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::local::local_file::tests::names;
+    use dfs_client::sample::names;
     use futures_util::FutureExt;
     use std::pin::pin;
 

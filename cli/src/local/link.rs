@@ -1,6 +1,6 @@
 //! Symbolic links. A link is stored as a file whose content is the link's target, as in Git.
 
-use crate::local::local_file::{rename_durably, set_modified_at};
+use dfs_client::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
 use std::ffi::OsString;
 use std::io;

@@ -3,18 +3,17 @@
 //! Unreadable files and names that are invalid in the cluster are skipped and reported with the reason.
 //! Symbolic links are found as links, or followed. One open directory per level is held in memory.
 
-use crate::command::failure::plain;
 use crate::local::hard_link::LocalInode;
-use crate::local::local_file::Links;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::file_type;
+use dfs_client::failure::plain;
+use dfs_client::local_file::Links;
 use dfs_core::name::{FileName, InvalidName};
 use dfs_core::wire::metadata::{FileAttributes, FileType};
-use std::fmt;
 use std::fs::{DirEntry, Metadata, ReadDir};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 /// An entry of a local directory tree: a file or directory to upload, or an entry that is skipped.
 #[derive(Debug)]

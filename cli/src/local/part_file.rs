@@ -7,9 +7,8 @@
 //! contains the revision of the downloaded file, so revisions are never mixed. The next run locks the hidden file, checks
 //! every byte and resumes. Hidden files that may belong to another user are left alone.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file::{directory_of, is_named, sync_directory, umask};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{directory_of, is_named, sync_directory, umask};
 use dfs_core::checksum::Digest;
 use dfs_core::id::Revision;
 use dfs_core::time::FileTime;
@@ -270,23 +269,23 @@ impl HiddenNames<'_> {
 /// Returns the hidden names for a download target. Fails if the target cannot be a regular file, such as a directory.
 fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let Some(name) = target.file_name() else {
-        return Err(Failure::new(Exit::LocalFile, format_args!("{} does not name a file", target.display())));
+        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} does not name a file", target.display())));
     };
     let text = target.as_os_str().as_bytes();
     if text.ends_with(b"/") || text.ends_with(b"/.") {
         let message = format!("{} can only be a directory", target.display());
-        return Err(Failure::new(Exit::LocalFile, message).hint("name a file in it"));
+        return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
     }
     if let Ok(metadata) = target.symlink_metadata() {
         if metadata.is_dir() || target.is_dir() {
             let message = format!("{} is a directory", target.display());
-            return Err(Failure::new(Exit::LocalFile, message).hint("name a file in it"));
+            return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
         }
         // A symbolic link is replaced, unless it points to a special file such as a pipe or a terminal.
         let special = |metadata: &Metadata| !metadata.is_file() && !metadata.is_symlink();
         if special(&metadata) || target.metadata().is_ok_and(|found| special(&found)) {
             let message = format!("{} is not a regular file", target.display());
-            return Err(Failure::new(Exit::LocalFile, message).hint("write to standard output with --out -"));
+            return Err(Failure::new(FailureKind::LocalFile, message).hint("write to standard output with --out -"));
         }
     }
     // The hidden name contains only part of the target's name, to stay within the length limit of the file system.

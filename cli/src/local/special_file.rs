@@ -1,6 +1,6 @@
 //! Named pipes, sockets and device nodes. They have no bytes, and are never opened for reading or writing.
 
-use crate::local::local_file::{rename_durably, set_modified_at};
+use dfs_client::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileMode, FileType};
 use rustix::fs::{CWD, FileType as LocalType, Mode, OFlags, mknodat};
@@ -83,7 +83,7 @@ pub fn set_mode(path: &Path, wanted: FileType, mode: FileMode) -> io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::local::local_file::tests::names;
+    use dfs_client::sample::names;
 
     #[test]
     fn a_special_file_replaces_a_regular_one_but_no_other_special_file() {

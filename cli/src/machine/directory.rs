@@ -6,12 +6,10 @@
 use super::file::{HEADING, MachineFile, MachineNode};
 use super::lock::LockFile;
 use super::privileges::{Owner, Privileges, user_name};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::ClusterId;
 use dfs_nodes::settings::{SettingsError, SettingsFile, Sources};
 use dfs_transport::identity::Identity;
@@ -95,7 +93,7 @@ impl MachineArgs {
 
 fn not_joined(path: &Path) -> Failure {
     Failure::new(
-        Exit::NotFound,
+        FailureKind::NotFound,
         format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
     )
     .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is lost, each data disk has a copy")
@@ -111,9 +109,8 @@ impl MachineDirectory {
     fn enter(path: PathBuf, owner: Owner) -> Result<MachineDirectory, Failure> {
         if ![0, owner.user].contains(&Owner::of_process().user) {
             let message = format!("{} belongs to the user {}", path.display(), user_name(owner.user));
-            return Err(
-                Failure::new(Exit::Denied, message).hint("run this as root, or choose another directory with --dir")
-            );
+            return Err(Failure::new(FailureKind::Denied, message)
+                .hint("run this as root, or choose another directory with --dir"));
         }
         Ok(MachineDirectory { path, privileges: Privileges::lower(owner)? })
     }
@@ -147,8 +144,11 @@ impl MachineDirectory {
     pub async fn lock_and_read(&self, known: &MachineFile) -> Result<(File, MachineFile), Failure> {
         let (lock, file) = (self.lock().await?, self.read()?);
         if !file.is_same_host(known) {
-            return Err(Failure::new(Exit::Refused, "this machine has left its cluster and joined again meanwhile")
-                .hint("see `dfs-cli disks list` before you repeat this command"));
+            return Err(Failure::new(
+                FailureKind::Refused,
+                "this machine has left its cluster and joined again meanwhile",
+            )
+            .hint("see `dfs-cli disks list` before you repeat this command"));
         }
         Ok((lock, file))
     }
@@ -173,7 +173,7 @@ impl MachineDirectory {
         toml::from_str(&text).map(Some).map_err(|error| {
             let line =
                 error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().matches('\n').count() + 1;
-            Failure::new(Exit::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
+            Failure::new(FailureKind::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
         })
     }
 
@@ -185,15 +185,14 @@ impl MachineDirectory {
 
     pub fn check_initialised(&self) -> Result<(), Failure> {
         if self.path(INITIALISING).exists() {
-            return Err(
-                Failure::new(Exit::NotFound, "`dfs-cli init` has not finished on this machine").hint("run it again")
-            );
+            return Err(Failure::new(FailureKind::NotFound, "`dfs-cli init` has not finished on this machine")
+                .hint("run it again"));
         }
         Ok(())
     }
 
     pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
-        let text = toml::to_string(file).map_err(|error| Failure::new(Exit::Usage, error))?;
+        let text = toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
         local_file::replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
@@ -249,7 +248,7 @@ impl MachineDirectory {
     pub fn identity(&self, name: impl Display) -> Result<Identity, Failure> {
         let [certificate, key] = ["pem", "key"].map(|kind| self.path(format!("{name}.{kind}")));
         Identity::load(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
-            Failure::new(Exit::LocalFile, error)
+            Failure::new(FailureKind::LocalFile, error)
                 .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
         })
     }
@@ -274,7 +273,7 @@ impl MachineDirectory {
     ) -> Result<T, Failure> {
         let (path, text) = (self.path(FILE), file.settings_of(node).to_string());
         let sources = Sources { file: Some(SettingsFile { path: &path, text: &text }), ..Sources::default() };
-        load(&sources).map_err(|error| Failure::new(Exit::Usage, error))
+        load(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 }
 
@@ -284,7 +283,7 @@ pub fn read_key(path: &Path) -> Result<Option<OwnKey>, Failure> {
         Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
         Err(cause) => Err(Failure::local_file("read", path, &cause)),
         Ok(text) => OwnKey::from_pem(&text).map(Some).ok_or_else(|| {
-            Failure::new(Exit::LocalFile, format_args!("{} is damaged", path.display()))
+            Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
                 .hint("move it away, and try again")
         }),
     }

@@ -6,10 +6,9 @@ use super::directory::FILE;
 use super::label::{self, DiskLabel};
 use super::privileges::{Privileges, user_name};
 use super::space::DiskSpace;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
 use dfs_core::unit::ByteCount;
 use rustix::fs::{Access, AtFlags, CWD, accessat, major, minor};
 use std::collections::BTreeSet;
@@ -79,7 +78,9 @@ impl NewDirectory {
         let path = privileges.as_caller(|| resolve().map_err(|cause| Failure::local_file("find", path, &cause)))?;
         match path.to_str() {
             Some(_) => Ok(NewDirectory { path, privileges }),
-            None => Err(Failure::new(Exit::Usage, format_args!("the path {} is not valid UTF-8", path.display()))),
+            None => {
+                Err(Failure::new(FailureKind::Usage, format_args!("the path {} is not valid UTF-8", path.display())))
+            }
         }
     }
 
@@ -94,7 +95,7 @@ impl NewDirectory {
         let parent = local_file::directory_of(path);
         if accessat(CWD, parent, Access::EXEC_OK, AtFlags::EACCESS).is_err() {
             return Err(Failure::new(
-                Exit::LocalFile,
+                FailureKind::LocalFile,
                 format_args!("the user {service} cannot enter {}", parent.display()),
             )
             .hint("choose another directory, or let that user pass those above it with chmod o+x"));
@@ -108,7 +109,7 @@ impl NewDirectory {
             // Root owns the top directory of a new file system.
             if found.uid() != privileges.owner.user && !(found.uid() == 0 && privileges.is_root()) {
                 return Err(Failure::new(
-                    Exit::LocalFile,
+                    FailureKind::LocalFile,
                     format_args!("{shown} belongs to the user {}", user_name(found.uid())),
                 )
                 .hint(format_args!("choose another directory, or run: chown {service} {shown}")));
@@ -126,7 +127,7 @@ impl NewDirectory {
             let restore = if path.join(FILE).exists() {
                 ". If this machine has forgotten that node, restore machine.toml from there, and run `dfs-cli certs renew --recovery-key FILE`"
             } else { "" };
-            Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
+            Err(Failure::new(FailureKind::AlreadyExists, format_args!("{shown} is not empty: it has {content}"))
                 .hint(format_args!("choose an empty directory; nothing was deleted{restore}")))
         })
     }
@@ -144,14 +145,16 @@ impl NewDirectory {
         for (other, is_new) in new.chain(present.iter().map(|other| (other, false))) {
             let both = format!("{} and {}", other.display(), self.path.display());
             if self.path.starts_with(other) || other.starts_with(&self.path) {
-                return Err(Failure::new(Exit::Usage, format_args!("{both} overlap")).hint("give each disk once"));
+                return Err(
+                    Failure::new(FailureKind::Usage, format_args!("{both} overlap")).hint("give each disk once")
+                );
             }
             // A directory without a label is the mount point of a disk that is missing.
             if !allowed.same_disk
                 && !disks_of(&self.path).is_disjoint(&disks_of(other))
                 && (is_new || label::exists(other))
             {
-                return Err(Failure::new(Exit::Usage, format_args!("{both} are on the same disk"))
+                return Err(Failure::new(FailureKind::Usage, format_args!("{both} are on the same disk"))
                     .hint("check that the disks are mounted; for a trial, add --same-disk"));
             }
         }

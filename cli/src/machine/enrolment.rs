@@ -8,10 +8,9 @@ use super::disk::{DiskArgs, NamedPath, NewDirectory};
 use super::file::{MachineFile, MachineNode, RESERVE, RoleTables};
 use super::network;
 use crate::command::build;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{ClusterId, Role};
 use dfs_core::limit::JOINED_NODES_MAX;
@@ -76,8 +75,11 @@ impl HostArgs {
     ) -> Result<MachineFile, Failure> {
         let address = match self.address {
             Some(address) if address.is_unspecified() || address.is_multicast() => {
-                return Err(Failure::new(Exit::Usage, format_args!("others cannot reach this machine at {address}"))
-                    .hint("give --address an address of its own"));
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    format_args!("others cannot reach this machine at {address}"),
+                )
+                .hint("give --address an address of its own"));
             }
             Some(address) => address,
             None => network::own_address(peer).await?,
@@ -110,7 +112,7 @@ impl HostArgs {
             ("--reserve-bytes", self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve())),
         ];
         let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
-        Err(Failure::new(Exit::Usage, format_args!("this machine has joined with another {option}"))
+        Err(Failure::new(FailureKind::Usage, format_args!("this machine has joined with another {option}"))
             .hint("leave the option out; machine.toml has the present value"))
     }
 }
@@ -156,7 +158,7 @@ impl<'d> Enrolment<'d> {
         new.retain(|disk| present.iter().all(|path| path != disk.path()));
         if new.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
-                Exit::Usage,
+                FailureKind::Usage,
                 format_args!("one command adds fewer than {JOINED_NODES_MAX} disks"),
             ));
         }
@@ -194,7 +196,8 @@ impl<'d> Enrolment<'d> {
         // A gateway is a client, and those of the release before keep working.
         if !self.udp_ports().is_empty() {
             let level = client.joining().probe(Vec::new()).await?.level;
-            let unfit = |error| Failure::new(Exit::Refused, format_args!("cannot add nodes to the cluster: {error}"));
+            let unfit =
+                |error| Failure::new(FailureKind::Refused, format_args!("cannot add nodes to the cluster: {error}"));
             build::current().levels.check(level).map_err(unfit)?;
         }
         if checks.no_port_check {
@@ -205,7 +208,7 @@ impl<'d> Enrolment<'d> {
             return Ok(());
         }
         let (ports, address) = (network::port_list(closed), self.file.address);
-        Err(Failure::new(Exit::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
+        Err(Failure::new(FailureKind::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
             .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
     }
 

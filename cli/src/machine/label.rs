@@ -4,8 +4,8 @@
 //! new disk. The node renames it to `NODE` when the cluster has accepted it.
 
 use super::file::text;
-use crate::command::failure::Failure;
-use crate::local::local_file;
+use dfs_client::failure::Failure;
+use dfs_client::local_file;
 use dfs_core::id::{ClusterId, NodeName};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};

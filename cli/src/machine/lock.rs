@@ -1,6 +1,6 @@
 //! The lock files in the directory of a machine (flock(2)). A lock ends when its file is closed, also by a crash.
 
-use crate::command::failure::Failure;
+use dfs_client::failure::Failure;
 use std::fs::{File, TryLockError};
 use std::path::PathBuf;
 use std::time::Duration;

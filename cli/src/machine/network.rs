@@ -1,9 +1,8 @@
 //! The address of a machine, and whether others can reach its ports.
 
 use super::file::MachineFile;
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::Role;
 use dfs_core::limit::JOINED_NODES_MAX;
 use std::io::ErrorKind;
@@ -35,7 +34,7 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
     let addresses = interfaces.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     match addresses.filter(|address| !address.is_loopback()).collect::<Vec<_>>()[..] {
         [only] => Ok(only.into()),
-        _ => Err(Failure::new(Exit::Usage, "cannot tell at which address others reach this machine")
+        _ => Err(Failure::new(FailureKind::Usage, "cannot tell at which address others reach this machine")
             .hint("name it with --address")),
     }
 }
@@ -52,8 +51,11 @@ pub async fn listen_address(address: IpAddr) -> IpAddr {
 pub async fn bind(file: &MachineFile, port: u16) -> Result<UdpSocket, Failure> {
     UdpSocket::bind((file.listen, port)).await.map_err(|cause| {
         let choice = if file.id == 0 { "--port" } else { "the first `port` in machine.toml" };
-        Failure::new(Exit::Failure, format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)))
-            .hint(format_args!("stop the program that has it, or choose other ports with {choice}"))
+        Failure::new(
+            FailureKind::Other,
+            format_args!("cannot use UDP port {port} of {}: {}", file.listen, plain(&cause)),
+        )
+        .hint(format_args!("stop the program that has it, or choose other ports with {choice}"))
     })
 }
 

@@ -1,9 +1,8 @@
 //! Tells a machine from its clone. Both have the same keys, so the cluster would let the clone remove the nodes of the original.
 
 use super::file::{MachineFile, MachineNode};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use dfs_client::ClusterNodes;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 
 /// Fails if the cluster knows a node of this machine at another address.
@@ -15,7 +14,7 @@ pub fn check(file: &MachineFile, node: &MachineNode, known: &ClusterNodes) -> Re
         None => Ok(()),
         Some((_, other)) => {
             let message = format!("the cluster knows {name} at {}, and not at {own}", other.address);
-            Err(Failure::new(Exit::Refused, message).hint(
+            Err(Failure::new(FailureKind::Refused, message).hint(
                 "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has changed, restart the service",
             ))
         }

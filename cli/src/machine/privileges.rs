@@ -3,8 +3,7 @@
 //! Its files then belong to that user, and no link that this user has made can lead it to a file of root. The ids are those of the calling
 //! thread, and threads inherit them, so they are lowered before any other thread starts.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use rustix::fs::{Gid, Uid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use std::io;
@@ -94,5 +93,5 @@ fn act_as(Owner { user, group }: Owner) -> Result<(), Failure> {
 }
 
 fn failed(cause: rustix::io::Errno) -> Failure {
-    Failure::new(Exit::Failure, format_args!("cannot change the user of this process: {}", io::Error::from(cause)))
+    Failure::new(FailureKind::Other, format_args!("cannot change the user of this process: {}", io::Error::from(cause)))
 }

@@ -4,8 +4,8 @@
 
 use super::label::DiskLabel;
 use super::space::DiskSpace;
-use crate::command::failure::{Failure, plain};
 use crate::view::output::print_lines;
+use dfs_client::failure::{Failure, plain};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};

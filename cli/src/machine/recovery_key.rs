@@ -2,10 +2,8 @@
 
 use super::directory::{HOST, MachineDirectory};
 use super::file::MachineFile;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
-use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::Role;
 use dfs_core::wire::metadata::{CertificateChain, KeyHolder, SetIssuer};
 use dfs_transport::address::HostAddress;
@@ -30,9 +28,10 @@ impl RecoveryKey {
     }
 
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
-        let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(Exit::LocalFile, error))?;
+        let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
         let root = Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
-        root.map(RecoveryKey).map_err(|error| Failure::new(Exit::Usage, format_args!("{}: {error}", path.display())))
+        root.map(RecoveryKey)
+            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display())))
     }
 
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
@@ -55,7 +54,9 @@ impl RecoveryKey {
     }
 
     pub fn certify(&self, world: &World, holder: &KeyHolder, key: OwnKey) -> Result<CertificateChain, Failure> {
-        self.0.certify(holder, key.public(), world.wall_clock.now()).map_err(|error| Failure::new(Exit::Usage, error))
+        self.0
+            .certify(holder, key.public(), world.wall_clock.now())
+            .map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 
     /// Creates a client with the rights of an administrator.
@@ -94,10 +95,10 @@ impl RecoveryKey {
 }
 
 fn foreign() -> Failure {
-    Failure::new(Exit::Usage, "this is the recovery key of another cluster")
+    Failure::new(FailureKind::Usage, "this is the recovery key of another cluster")
         .hint("use the one that `dfs-cli init` wrote for this one")
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Failure, error)
+    Failure::new(FailureKind::Other, error)
 }

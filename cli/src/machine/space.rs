@@ -1,7 +1,6 @@
 //! Whether a file system has room for chunks beside the reserve of a storage node.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -31,7 +30,7 @@ impl DiskSpace {
         let reserve = reserve.unwrap_or(ByteCount((RESERVE_GIB_MIN << 30).max(size.0 / 100 * RESERVE_PERCENT)));
         if size <= reserve {
             let message = format!("the disk of {shown} is too small: it has {size}, and a node keeps {reserve} free");
-            return Err(Failure::new(Exit::Refused, message).hint(
+            return Err(Failure::new(FailureKind::Refused, message).hint(
                 "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new machine with --reserve-bytes",
             ));
         }

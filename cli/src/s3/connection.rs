@@ -1,8 +1,7 @@
 //! One HTTP/1.1 connection to a gateway, for one request after the other (RFC 9112).
 
 use super::{Credentials, Endpoint, Request};
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
+use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_transport::world::World;
 use std::io;
 use std::time::Duration;
@@ -48,12 +47,12 @@ impl Response {
             return Ok(self);
         }
         let [code, message] = ["Code", "Message"].map(|name| self.element(name).unwrap_or_default());
-        let exit = match self.status {
-            403 => Exit::Denied,
-            503 => Exit::Unavailable,
-            _ => Exit::Failure,
+        let kind = match self.status {
+            403 => FailureKind::Denied,
+            503 => FailureKind::Unavailable,
+            _ => FailureKind::Other,
         };
-        Err(Failure::new(exit, format_args!("the gateway responded with {} {code}: {message}", self.status)))
+        Err(Failure::new(kind, format_args!("the gateway responded with {} {code}: {message}", self.status)))
     }
 }
 
@@ -70,7 +69,7 @@ impl Connection {
         Connection { world: world.clone(), endpoint, credentials, stream: None }
     }
 
-    /// Sends a request. Fails with [`Exit::Unavailable`] if the connection fails, or if the gateway asks for a retry.
+    /// Sends a request. Fails with [`FailureKind::Unavailable`] if the connection fails, or if the gateway asks for a retry.
     pub async fn send(&mut self, request: Request, body: &[u8]) -> Result<Response, Failure> {
         self.exchange(request, body, None).await
     }
@@ -84,7 +83,8 @@ impl Connection {
         let head = request.head(&self.endpoint, &self.credentials, self.world.wall_clock.now(), body.len());
         let response = self.transfer(head.as_bytes(), body, receive).await.map_err(|cause| {
             let message = format!("the request to the gateway at {} failed: {}", self.endpoint, plain(&cause));
-            Failure::new(Exit::Unavailable, message).hint("see `dfs-cli cluster status` and `dfs-cli cluster logs`")
+            Failure::new(FailureKind::Unavailable, message)
+                .hint("see `dfs-cli cluster status` and `dfs-cli cluster logs`")
         });
         response?.check()
     }

@@ -1,7 +1,7 @@
 //! Signs requests with AWS Signature Version 4, in a header or in the URL. The body is never signed.
 
 use super::{Credentials, Endpoint, REGION};
-use crate::view::moment::utc;
+use dfs_client::report::moment::utc;
 use dfs_core::time::WallTime;
 use ring::{digest, hmac};
 use std::collections::BTreeMap;

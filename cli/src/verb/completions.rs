@@ -5,11 +5,10 @@
 mod candidate;
 
 use crate::command::command_line::CommandLine;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::output::print_bytes;
 use clap::{Args, CommandFactory};
 use clap_complete::env::{CompleteEnv, Shells};
+use dfs_client::failure::{Failure, FailureKind};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -51,7 +50,7 @@ pub fn answer_shell() -> Result<bool, Failure> {
     }
     let completion = CompleteEnv::with_factory(|| candidate::with_completers(CommandLine::command())).var(VARIABLE);
     let answered = completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
-    answered.map_err(|_| Failure::new(Exit::Usage, ""))
+    answered.map_err(|_| Failure::new(FailureKind::Usage, ""))
 }
 
 fn script(shell: &str) -> std::io::Result<Vec<u8>> {

@@ -1,13 +1,12 @@
 //! `man`: generates manual pages from the texts of `--help`.
 
 use crate::command::command_line::CommandLine;
-use crate::command::failure::Failure;
 use crate::view::output::{note, print_bytes};
 use clap::{Args, Command, CommandFactory};
 use clap_mangen::Man;
-use std::fs;
-use std::io;
+use dfs_client::failure::Failure;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,7 +69,7 @@ fn write(directory: &Path, pages: &[ManualPage]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::exit::Exit;
+    use dfs_client::failure::FailureKind;
 
     #[test]
     fn every_verb_has_a_page_with_its_examples() {
@@ -97,7 +96,7 @@ mod tests {
         let file = directory.path().join("file");
         fs::write(&file, "").unwrap();
         let failure = write(&file.join("man1"), &[]).unwrap_err();
-        assert_eq!(failure.exit, Exit::LocalFile);
+        assert_eq!(failure.kind, FailureKind::LocalFile);
         assert!(failure.message.contains("file/man1"), "{failure}");
     }
 }

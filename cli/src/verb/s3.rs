@@ -5,8 +5,8 @@ pub mod key;
 mod presign;
 mod secret;
 
-use crate::command::failure::Failure;
 use clap::{Args, Subcommand};
+use dfs_client::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,9 +5,8 @@ mod repeats;
 
 pub use repeats::Repeats;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use audit::AuditLog;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_nodes::AUDIT_TARGET;
 use dfs_nodes::settings::{LogFilter, LogFormat};
 use std::fmt;
@@ -55,7 +54,7 @@ pub fn start(
             .with(audit)
             .try_init(),
     };
-    started.map_err(|error| Failure::new(Exit::Failure, format_args!("cannot log: {error}")))?;
+    started.map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
     // Panics become events, so that programs that parse the log see them.
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Prints to standard output and standard error. The macros of the standard library would panic when a write fails.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::standard_stream::StandardOutput;
 use crate::view::json;
+use crate::view::terminal::{Stream, Tone};
+use dfs_client::failure::{Failure, FailureKind};
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::Write;
@@ -58,8 +58,18 @@ impl JsonLines {
 
     /// Fails if `outcome` is a failure, or if a line could not be written. A closed pipe is not an error.
     pub fn conclude(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
-        outcome.and_then(|()| self.failure.filter(|failure| failure.exit != Exit::Done).map_or(Ok(()), Err))
+        outcome
+            .and_then(|()| self.failure.filter(|failure| failure.kind != FailureKind::OutputClosed).map_or(Ok(()), Err))
     }
+}
+
+/// Formats a failure with its advice, for standard error. One without a message is empty.
+pub fn failure_text(failure: &Failure) -> String {
+    if failure.message.is_empty() {
+        return String::new();
+    }
+    let hint = failure.hint.as_ref().map(|hint| format!(" {} {hint}\n", Stream::Error.paint(Tone::Heading, "hint:")));
+    format!("{} {failure}\n{}", Stream::Error.paint(Tone::Bad, "error:"), hint.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -91,10 +101,10 @@ mod tests {
             lines
         };
         assert_eq!(closed().conclude(Ok(())), Ok(()));
-        let failed = Failure::new(Exit::Integrity, "1 of 2 files were not downloaded");
+        let failed = Failure::new(FailureKind::Integrity, "1 of 2 files were not downloaded");
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
         let mut lines = JsonLines::default();
         lines.write(&mut Output(0, io::ErrorKind::StorageFull, Vec::new()), &7);
-        assert_eq!(lines.conclude(Ok(())).unwrap_err().exit, Exit::LocalFile);
+        assert_eq!(lines.conclude(Ok(())).unwrap_err().kind, FailureKind::LocalFile);
     }
 }

@@ -3,10 +3,10 @@
 
 mod line;
 
-use crate::view::moment::span;
 use crate::view::output::note;
 use crate::view::table::count;
 use crate::view::terminal::Stream;
+use dfs_client::report::moment::span;
 use dfs_client::{AlreadyStored, Progress};
 use dfs_core::id::ChunkIndex;
 use dfs_core::unit::ByteCount;

@@ -1,11 +1,10 @@
 //! The results of uploads and downloads: printed as JSON, counted, and combined into one exit code.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
 use dfs_client::NameBytes;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{TransferReport, TransferTotalsReport};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
@@ -97,7 +96,7 @@ pub struct TransferTotals {
     failed: u64,
     bytes: u64,
     resumed_bytes: u64,
-    exits: BTreeSet<Exit>,
+    kinds: BTreeSet<FailureKind>,
 }
 
 impl TransferTotals {
@@ -112,7 +111,7 @@ impl TransferTotals {
             failed: 0,
             bytes: 0,
             resumed_bytes: 0,
-            exits: BTreeSet::new(),
+            kinds: BTreeSet::new(),
         }
     }
 
@@ -129,7 +128,7 @@ impl TransferTotals {
             }
             Err(failure) => {
                 self.failed += 1;
-                self.exits.insert(failure.exit);
+                self.kinds.insert(failure.kind);
             }
         }
         if let Some(lines) = &mut self.lines {
@@ -188,14 +187,14 @@ impl TransferTotals {
 
     /// Fails if any file failed. If all failures have the same exit code, uses that code.
     fn verdict(&self) -> Result<(), Failure> {
-        let exit = match (self.exits.first(), self.exits.len()) {
+        let kind = match (self.kinds.first(), self.kinds.len()) {
             (None, _) => return Ok(()),
-            (Some(exit), 1) => *exit,
-            _ => Exit::Failure,
+            (Some(kind), 1) => *kind,
+            _ => FailureKind::Other,
         };
         let all = self.files();
         let message = format!("{} of {all} files were not {}", self.failed, self.goal.word());
-        Err(Failure::new(exit, message).hint("the reasons are listed above"))
+        Err(Failure::new(kind, message).hint("the reasons are listed above"))
     }
 }
 
@@ -210,27 +209,28 @@ mod tests {
     use super::*;
     use crate::view::json::tests::value;
 
-    fn totals(exits: &[Exit]) -> TransferTotals {
+    fn totals(kinds: &[FailureKind]) -> TransferTotals {
         let mut totals = TransferTotals::new(TransferOutcome::Downloaded, false);
         let mut add = |result: Result<Transferred, Failure>| {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &result });
         };
         add(Ok(Transferred { outcome: TransferOutcome::Downloaded, resumed_bytes: 2 }));
         add(Ok(Transferred { outcome: TransferOutcome::Unchanged, resumed_bytes: 0 }));
-        exits.iter().for_each(|exit| add(Err(Failure::new(*exit, "broken"))));
+        kinds.iter().for_each(|kind| add(Err(Failure::new(*kind, "broken"))));
         totals
     }
 
     #[test]
     fn the_exit_code_is_that_of_the_failures_if_they_are_alike() {
         let progress = SharedProgress::new("downloading", "a", true);
-        let verdict = |exits: &[Exit]| totals(exits).conclude(&progress, None);
+        let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
-        let alike = verdict(&[Exit::Integrity, Exit::Integrity]).unwrap_err();
-        assert_eq!((alike.exit, alike.message.as_str()), (Exit::Integrity, "2 of 4 files were not downloaded"));
-        assert_eq!(verdict(&[Exit::Integrity, Exit::LocalFile]).unwrap_err().exit, Exit::Failure);
-        let stopped = totals(&[Exit::Integrity]).conclude(&progress, Some(Failure::new(Exit::Unavailable, "gone")));
-        assert_eq!(stopped.unwrap_err().exit, Exit::Unavailable);
+        let alike = verdict(&[FailureKind::Integrity, FailureKind::Integrity]).unwrap_err();
+        assert_eq!((alike.kind, alike.message.as_str()), (FailureKind::Integrity, "2 of 4 files were not downloaded"));
+        assert_eq!(verdict(&[FailureKind::Integrity, FailureKind::LocalFile]).unwrap_err().kind, FailureKind::Other);
+        let stopped =
+            totals(&[FailureKind::Integrity]).conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
+        assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
         assert!(TransferTotals::new(TransferOutcome::Uploaded, false).is_empty() && !totals(&[]).is_empty());
     }
 
@@ -252,7 +252,7 @@ mod tests {
         };
         let uploaded = printed(&Ok(Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes: 1 }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
-        let failed = printed(&Err(Failure::new(Exit::NotFound, "none")));
+        let failed = printed(&Err(Failure::new(FailureKind::NotFound, "none")));
         assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");
     }
 }

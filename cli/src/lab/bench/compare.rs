@@ -1,9 +1,8 @@
 //! `bench --compare`: the ratios between the results of two or more benchmarks.
 
 use super::report::median_and_spread;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::table::Table;
+use dfs_client::failure::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -27,7 +26,7 @@ impl Runs {
     /// Reads a file with the output of `bench --json`. The output of several runs can follow each other.
     pub fn read(path: &Path) -> Result<Runs, Failure> {
         let wrong = |cause: &dyn std::fmt::Display| {
-            let failure = Failure::new(Exit::Usage, format_args!("{}: {cause}", path.display()));
+            let failure = Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
             failure.hint("name two files that `dfs-cli bench --json` has written")
         };
         let text = std::fs::read_to_string(path).map_err(|cause| wrong(&cause))?;
@@ -115,7 +114,7 @@ impl Comparison {
         };
         let rows: Vec<Row> = first.names().into_iter().filter(|name| others.contains(name)).map(row).collect();
         if rows.is_empty() {
-            return Err(Failure::new(Exit::Usage, "the two results have no operation in common"));
+            return Err(Failure::new(FailureKind::Usage, "the two results have no operation in common"));
         }
         Ok(Comparison { rows })
     }

@@ -8,10 +8,9 @@
 use super::json::{FloorReport, PartReport, WorkFloorReport};
 use super::report::{GIB, TaskResult, median_and_spread};
 use super::work::{Task, Took, repeat};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::table::Table;
 use bytes::Bytes;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::checksum::{ChunkSums, crc32c};
 use dfs_core::id::{NodeId, Role};
 use dfs_core::limit::DISK_PIECE_BYTES;
@@ -326,5 +325,5 @@ fn cpu_seconds() -> f64 {
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Failure, error)
+    Failure::new(FailureKind::Other, error)
 }

@@ -6,15 +6,14 @@ pub mod report;
 mod work;
 
 use super::work::{SIZE_MAX, delete_all};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
 use crate::lab::cluster::DirectoryArgs;
 use crate::lab::launcher::DEV_USER;
-use crate::view::moment::parse_span;
 use crate::view::output::{note, show};
 use clap::{Args, value_parser};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::parse_span;
 use dfs_client::{ClientSettings, World};
 use dfs_core::limit::PARTS_MAX;
 use dfs_core::unit::ByteCount;
@@ -62,7 +61,7 @@ impl S3BenchArgs {
     pub fn run(self) -> Result<(), Failure> {
         if !(1..=SIZE_MAX).contains(&self.size.0) {
             let message = format!("--size {} is not valid", self.size);
-            return Err(Failure::new(Exit::Usage, message).hint("choose a size from 1B to 1GiB"));
+            return Err(Failure::new(FailureKind::Usage, message).hint("choose a size from 1B to 1GiB"));
         }
         runtime::run(async |world| self.measure(&world).await)
     }

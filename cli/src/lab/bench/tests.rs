@@ -6,10 +6,10 @@ use super::report::{Report, TaskResult, median_and_spread};
 use super::usage::{ByRole, Costs, Usage};
 use super::work::{Plan, Task, repeat};
 use super::*;
-use crate::command::exit::Exit;
 use crate::view::json::tests::value;
-use crate::view::node_report::NodeReport;
-use crate::view::node_report::tests::{no_report, report};
+use dfs_client::NodeReport;
+use dfs_client::failure::FailureKind;
+use dfs_client::sample::{no_report, report};
 use dfs_core::wire::metadata::{NodeDescription, NodeWork, ProcessUsage};
 use std::cell::Cell;
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ fn a_kind_of_work_is_done_once_however_often_it_is_named() {
 async fn the_first_failure_ends_the_work() {
     let failing = async |number| if number == 5 { Err(Failure::interrupted()) } else { Ok(0) };
     let failure = repeat(2, u64::MAX, Duration::from_secs(1), failing).await.unwrap_err();
-    assert_eq!(failure.exit, Exit::Interrupted);
+    assert_eq!(failure.kind, FailureKind::Interrupted);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn sizes_that_make_no_sense_are_refused() {
     assert!(plan("64MiB", "64MiB").is_ok());
     for (size, total, word) in [("0", "1GiB", "--size"), ("2GiB", "4GiB", "--size"), ("64MiB", "1MiB", "--total")] {
         let failure = plan(size, total).unwrap_err();
-        assert_eq!(failure.exit, Exit::Usage);
+        assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains(word) && failure.hint.is_some(), "{failure}");
     }
 }

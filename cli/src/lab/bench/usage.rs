@@ -1,7 +1,6 @@
 //! What operations cost the client and the nodes of a cluster: CPU time, sent bytes, fsyncs, Raft log entries.
 
-use crate::view::node_report::{self, NodeReport};
-use dfs_client::{Client, ClusterNodes};
+use dfs_client::{Client, ClusterNodes, NodeReport};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::wire::metadata::{NodeWork, ProcessUsage};
 use schemars::JsonSchema;
@@ -88,7 +87,7 @@ impl Usage {
     /// Requests the counters of all nodes, and adds those of this client process.
     pub async fn now(client: &Client, nodes: &ClusterNodes) -> Usage {
         let work = NodeWork { sent_bytes: client.sent_bytes(), ..NodeWork::default() };
-        Usage::of(&node_report::fetch_all(client, nodes).await, dfs_nodes::process_usage(), work)
+        Usage::of(&client.admin().node_reports(nodes).await, dfs_nodes::process_usage(), work)
     }
 
     pub fn of(reports: &[NodeReport], own: Option<ProcessUsage>, own_work: NodeWork) -> Usage {

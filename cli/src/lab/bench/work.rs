@@ -1,9 +1,8 @@
 //! The operations that the benchmark measures, and the loop that repeats them in parallel.
 
 use super::Kind;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use bytes::Bytes;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, DownloadRequest, Removal, TransferMemory, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::time::WallTime;
@@ -104,7 +103,7 @@ impl Plan {
         duration: Duration,
         parallel: Option<u16>,
     ) -> Result<Plan, Failure> {
-        let wrong = |message: String, hint: &str| Err(Failure::new(Exit::Usage, message).hint(hint));
+        let wrong = |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
         if !(1..=SIZE_MAX).contains(&size.0) {
             return wrong(format!("--size {size} is not valid"), "choose a size from 1B to 1GiB");
         }
@@ -313,12 +312,14 @@ pub(super) async fn delete_all(client: &Client, prefix: String) -> Result<(), Fa
     match client.tree().delete_all(prefix, |_, _| {}).await {
         Removal { stopped: Some(error), .. } => Err(error.into()),
         Removal { failed: 0, .. } => Ok(()),
-        Removal { failed, .. } => Err(Failure::new(Exit::Failure, format_args!("{failed} files could not be deleted"))),
+        Removal { failed, .. } => {
+            Err(Failure::new(FailureKind::Other, format_args!("{failed} files could not be deleted")))
+        }
     }
 }
 
 fn file_name(name: String) -> Result<FileName, Failure> {
-    FileName::new(name).map_err(|error| Failure::new(Exit::Failure, error))
+    FileName::new(name).map_err(|error| Failure::new(FailureKind::Other, error))
 }
 
 /// Repeats an operation until `duration` is over or it ran `times` times. `parallel` operations run at once. Stops at
@@ -329,8 +330,8 @@ pub(super) async fn repeat(
     duration: Duration,
     operation: impl AsyncFn(u64) -> Result<u64, Failure>,
 ) -> Result<Took, Failure> {
-    let empty =
-        Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(|error| Failure::new(Exit::Failure, error))?;
+    let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS)
+        .map_err(|error| Failure::new(FailureKind::Other, error))?;
     let mut took = Took { bytes: 0, elapsed: Duration::ZERO, latencies: empty };
     let begun = Instant::now();
     let mut next = 0;

@@ -3,13 +3,12 @@
 use super::Fault;
 use super::verdict::FaultResult;
 use super::workload::Workload;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::lab::launcher::Launcher;
 use crate::verb::admin::nodes::no_such_node;
-use crate::view::moment::span;
 use crate::view::output::note;
 use crate::view::table::count;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::span;
 use dfs_client::{Client, ClientSettings, Verification};
 use dfs_core::id::{GroupIndex, NodeName, Role};
 use dfs_core::meta::CopyChange;
@@ -135,7 +134,7 @@ impl<'a> Experiments<'a> {
     fn check_running(&self) -> Result<(), Failure> {
         let running = self.launcher.running_nodes()?;
         match self.nodes.difference(&running).find(|node| !self.active.borrow().contains_key(node)) {
-            Some(node) => Err(Failure::new(Exit::Refused, format_args!("{node} is not running"))
+            Some(node) => Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running"))
                 .hint(format_args!("see `dfs-cli cluster logs {node}`"))),
             None => Ok(()),
         }
@@ -196,7 +195,10 @@ impl<'a> Experiments<'a> {
                 self.look_for_copies(watch).await;
             }
             if hold.is_none() && watch.progress.elapsed() > RECOVERY + dead_after {
-                return Err(Failure::new(Exit::Unavailable, format_args!("the copies of {node} were not replaced")));
+                return Err(Failure::new(
+                    FailureKind::Unavailable,
+                    format_args!("the copies of {node} were not replaced"),
+                ));
             }
             // Files with as many copies as nodes cannot be repaired.
             let needs_node = watch.status.repair.held_back.keys().eq([&WaitReason::NoTarget]);
@@ -232,7 +234,7 @@ impl<'a> Experiments<'a> {
             }
         }
         let message = format!("after {fault} {node}, the cluster has not recovered for {}", span(RECOVERY));
-        Err(Failure::new(Exit::Unavailable, message).hint("see `dfs-cli status`"))
+        Err(Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli status`"))
     }
 
     async fn look(&self, watch: &mut Watch) -> Result<(), Failure> {
@@ -304,11 +306,11 @@ impl<'a> Experiments<'a> {
                 }
             }
             return Err(Failure::new(
-                Exit::Integrity,
+                FailureKind::Integrity,
                 format_args!("the damage to {} on {node} was not detected", file.name),
             ));
         }
-        Err(Failure::new(Exit::Refused, format_args!("{node} gets no new chunks"))
+        Err(Failure::new(FailureKind::Refused, format_args!("{node} gets no new chunks"))
             .hint(format_args!("see `dfs-cli why {node}`")))
     }
 
@@ -334,7 +336,7 @@ impl<'a> Experiments<'a> {
 }
 
 fn refuse(why: String, hint: &str) -> Result<(), Failure> {
-    Err(Failure::new(Exit::Refused, why).hint(hint))
+    Err(Failure::new(FailureKind::Refused, why).hint(hint))
 }
 
 /// Returns 0 if the leader knows of no trouble with a node, 1 if the node is only slow, and otherwise 2.

@@ -2,10 +2,9 @@
 
 use super::Fault;
 use super::workload::Totals;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::view::moment::span;
 use crate::view::table::Table;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::span;
 use dfs_core::id::NodeName;
 use dfs_core::time::whole_milliseconds;
 use schemars::JsonSchema;
@@ -38,8 +37,11 @@ impl Verdict {
     /// Fails if acknowledged data was lost.
     pub fn check(&self) -> Result<(), Failure> {
         self.totals.lost.first().map_or(Ok(()), |name| {
-            Err(Failure::new(Exit::Integrity, format_args!("acknowledged data is lost or unreadable, such as {name}"))
-                .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
+            Err(Failure::new(
+                FailureKind::Integrity,
+                format_args!("acknowledged data is lost or unreadable, such as {name}"),
+            )
+            .hint("the files are kept; see `dfs-cli why` and `dfs-cli events`"))
         })
     }
 

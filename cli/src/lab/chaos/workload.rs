@@ -1,8 +1,8 @@
 //! Users who write, read and delete files during faults, and remember what was acknowledged.
 
 use super::below;
-use crate::command::failure::Failure;
 use crate::view::output::note;
+use dfs_client::failure::Failure;
 use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, ReaderSource, Replace, UploadRequest, World};
 use futures_util::future::join_all;
 use rand_chacha::ChaCha8Rng;

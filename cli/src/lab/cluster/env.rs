@@ -1,9 +1,9 @@
 //! `cluster env`: what S3 clients need to use a local cluster.
 
-use crate::command::failure::Failure;
 use crate::lab::launcher::{DEV_USER, LocalS3};
 use crate::s3::REGION;
 use crate::view::output::show;
+use dfs_client::failure::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,11 +2,11 @@
 
 use crate::command::cluster_name::{ClusterName, ClusterNames};
 use crate::command::connect::ClusterChoice;
-use crate::command::failure::Failure;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::Path;

@@ -3,11 +3,10 @@
 use super::env;
 use crate::command::cluster_name::ClusterName;
 use crate::command::connect::ClusterChoice;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::lab::launcher::{Launcher, ReadyCluster, RequestedShape};
 use crate::view::output::note;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::NodeName;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -83,7 +82,7 @@ fn check_complete<'a>(missing: impl Iterator<Item = &'a NodeName>, flag: &str) -
     }
     let message = format!("the cluster works, but {} did not start", names.join(", "));
     let hint = format!("remove the cause above, then run `dfs-cli cluster restart NODE{flag}`");
-    Err(Failure::new(Exit::Incomplete, message).hint(hint))
+    Err(Failure::new(FailureKind::Incomplete, message).hint(hint))
 }
 
 /// Reports every node that ends or starts again. Returns when no node is running.
@@ -107,7 +106,7 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
             note(format_args!("{name} is running again"));
         }
         if now.is_empty() && has_failed {
-            return Err(Failure::new(Exit::Failure, "no node is running").hint("`dfs-cli cluster logs` shows why"));
+            return Err(Failure::new(FailureKind::Other, "no node is running").hint("`dfs-cli cluster logs` shows why"));
         }
         if now.is_empty() && !running.is_empty() {
             note("the cluster was stopped");

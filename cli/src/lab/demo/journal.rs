@@ -1,9 +1,9 @@
 //! The steps of a demo, with their start times and durations.
 
-use crate::command::failure::Failure;
-use crate::view::moment::span;
 use crate::view::output::{note, print};
 use crate::view::table::Table;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::span;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,9 +2,8 @@
 
 use super::Launcher;
 use super::stop::not_running;
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
-use crate::local::local_file;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::local_file;
 use dfs_core::id::NodeName;
 use dfs_nodes::fault::{FaultSwitch, NodeFault};
 use rustix::process::Signal;
@@ -20,7 +19,7 @@ impl Launcher {
         self.record()?;
         let path = self.layout.root().join("nodes/chaos.lock");
         let file = File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
-        let busy = || Failure::new(Exit::Refused, "another `dfs-cli chaos` is running on this cluster");
+        let busy = || Failure::new(FailureKind::Refused, "another `dfs-cli chaos` is running on this cluster");
         local_file::try_lock(&file, &path).then_some(file).ok_or_else(busy)
     }
 
@@ -28,7 +27,7 @@ impl Launcher {
     pub fn send(&self, name: NodeName, signal: Signal) -> Result<(), Failure> {
         let sent = self.running(name).ok_or_else(|| not_running(name))?.signal(signal);
         sent.map(drop)
-            .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot signal {name}: {}", plain(&cause))))
+            .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot signal {name}: {}", plain(&cause))))
     }
 
     /// Tells a node to begin or end a fault. A restart also ends it.

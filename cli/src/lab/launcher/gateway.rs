@@ -1,11 +1,9 @@
 //! The S3 gateways of a local cluster, and the access key of its user `dev`.
 
 use super::{Launcher, LocalNode};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
 use crate::s3::{Credentials, Endpoint};
-use dfs_client::{Client, ClientError, ClientSettings};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, ClientSettings, local_file};
 use dfs_core::id::Role;
 use dfs_core::refusal::Refusal;
 use std::io;
@@ -43,7 +41,7 @@ impl Launcher {
         let client = self.client(ClientSettings::default())?;
         let created = add_dev_user(&client).await;
         client.close().await;
-        let text = toml::to_string(&created?).map_err(|error| Failure::new(Exit::Failure, error))?;
+        let text = toml::to_string(&created?).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let heading =
             "# The access key of the user dev. If this file is missing, `dfs-cli cluster up` creates another key.";
         local_file::replace(&path, format!("{heading}\n{text}").as_bytes(), 0o600)
@@ -54,7 +52,7 @@ impl Launcher {
         let gateways: Vec<LocalNode> = self.nodes()?.into_iter().filter(|it| it.name.role == Role::Gateway).collect();
         let Some(gateway) = gateways.iter().find(|it| it.pid.is_some()).or(gateways.first()).cloned() else {
             let message = format!("the cluster in {} has no S3 gateway", self.layout.root().display());
-            return Err(Failure::new(Exit::NotFound, message).hint("add one with `dfs-cli cluster up -d -g 1`"));
+            return Err(Failure::new(FailureKind::NotFound, message).hint("add one with `dfs-cli cluster up -d -g 1`"));
         };
         let path = self.layout.access_key();
         let read = || toml::from_str(&std::fs::read_to_string(&path)?).map_err(|_| io::Error::other("it is damaged"));

@@ -12,8 +12,8 @@
 //! DIR/lock                     locked by the command that changes the directory
 //! ```
 
-use crate::command::failure::Failure;
 use crate::local::base_directory::BaseDirectory;
+use dfs_client::failure::Failure;
 use dfs_core::id::NodeName;
 use std::fs::DirBuilder;
 use std::io;

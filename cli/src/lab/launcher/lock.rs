@@ -1,9 +1,8 @@
 //! The lock of a cluster directory. It lets only one command at a time change the cluster.
 
 use super::Layout;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
@@ -32,7 +31,7 @@ impl DirectoryLock {
             }
             if Instant::now() >= deadline {
                 let message = format!("another command is changing the cluster in {}", layout.root().display());
-                return Err(Failure::new(Exit::Failure, message).hint("try again when it has finished"));
+                return Err(Failure::new(FailureKind::Other, message).hint("try again when it has finished"));
             }
             sleep(RETRY).await;
         }

@@ -1,7 +1,7 @@
 //! The nodes of a local cluster that did not start, and whether the cluster works without them.
 
 use super::Shape;
-use crate::command::failure::Failure;
+use dfs_client::failure::Failure;
 use dfs_core::id::{NodeName, Role};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ impl MissingNodes {
 
     /// Adds a node with the reason why it did not start. Fails if the cluster does not work without the missing nodes.
     pub fn add(&mut self, name: NodeName, reason: Failure) -> Result<(), Failure> {
-        let Failure { exit, hint, .. } = reason.clone();
+        let Failure { kind, hint, .. } = reason.clone();
         self.reasons.insert(name, reason);
         let (metadata, storage) = (self.shape.metadata(), self.shape.storage());
         let (needed, all) = match name.role {
@@ -39,7 +39,7 @@ impl MissingNodes {
         let again =
             self.is_new.then(|| "`dfs-cli cluster down --purge` lets you start over with other ports".to_owned());
         let hint = hint.into_iter().chain([needs]).chain(again).collect::<Vec<_>>().join("; ");
-        Err(Failure::new(exit, messages.join("; ")).hint(hint))
+        Err(Failure::new(kind, messages.join("; ")).hint(hint))
     }
 
     pub fn contains(&self, name: NodeName) -> bool {
@@ -55,12 +55,12 @@ impl MissingNodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::exit::Exit;
+    use dfs_client::failure::FailureKind;
 
     /// Adds missing nodes to a cluster and returns the hint of the error, or `None` if the cluster works without them.
     fn hint(shape: (u16, u16), is_new: bool, names: &[&str]) -> Option<String> {
         let mut missing = MissingNodes::new(Shape::new(shape.0, shape.1).unwrap(), is_new);
-        let reason = |name: &str| Failure::new(Exit::Failure, format_args!("{name} ended")).hint("see its log");
+        let reason = |name: &str| Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log");
         let outcome = names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
         let failure = outcome.err()?;
         assert!(names.iter().all(|name| failure.message.contains(name)), "{failure}");

@@ -1,8 +1,7 @@
 //! Chooses free ports for the nodes of a local cluster, and keeps other launchers from choosing them too.
 
 use super::{Launcher, Shape};
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
+use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::NodeName;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -70,7 +69,7 @@ impl Launcher {
             while !ports.contains_key(&name) {
                 let free = self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
                 let port = free.map_err(|cause| {
-                    Failure::new(Exit::Failure, format_args!("found no free port for {name}: {}", plain(&cause)))
+                    Failure::new(FailureKind::Other, format_args!("found no free port for {name}: {}", plain(&cause)))
                 })?;
                 // An old port is not reserved if another process held its reservation a moment ago.
                 if !ports.values().any(|old| *old == port) {

@@ -3,8 +3,8 @@
 //! The kernel reuses process ids. A pid file therefore also contains the start time of the process (in clock ticks
 //! since boot) and the boot id. A process is signalled only if both match.
 
-use crate::command::failure::Failure;
-use crate::local::local_file;
+use dfs_client::failure::Failure;
+use dfs_client::local_file;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 use std::io;

@@ -2,8 +2,7 @@
 //! gateways: they are ready when they listen on their ports.
 
 use super::{Launcher, READY_TIMEOUT, log_file};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientSettings, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::Health;
@@ -42,7 +41,7 @@ impl Launcher {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
-                on_failure(name, failed(Exit::Failure, name, "ended while it was starting".to_owned()))?;
+                on_failure(name, failed(FailureKind::Other, name, "ended while it was starting".to_owned()))?;
             }
             let (gateways, others): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.role == Role::Gateway);
             let mut late = Vec::new();
@@ -64,7 +63,7 @@ impl Launcher {
             if Instant::now() >= deadline {
                 return late.into_iter().try_for_each(|(name, reason)| {
                     let what = format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
-                    on_failure(name, failed(Exit::Unavailable, name, what))
+                    on_failure(name, failed(FailureKind::Unavailable, name, what))
                 });
             }
             sleep(POLL_INTERVAL).await;
@@ -111,7 +110,7 @@ fn not_ready(
 mod tests {
     use super::*;
     use crate::lab::launcher::Shape;
-    use crate::verb::admin::nodes::tests::{metadata_node, storage_node};
+    use dfs_client::sample::{metadata_node, storage_node};
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
     fn judged(metadata: Vec<MetadataNodeInfo>, storage: Vec<StorageNodeInfo>, age_ms: Option<u64>) -> String {

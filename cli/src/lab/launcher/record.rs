@@ -1,9 +1,8 @@
 //! The record of a local cluster: `cluster.toml`, with the ports of the nodes and the id of the cluster.
 
 use super::Shape;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
 use dfs_core::id::{ClusterId, NodeName, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,10 +45,12 @@ impl ClusterRecord {
         let format = toml::from_str(&text).ok().and_then(|table: toml::Table| table.get("format")?.as_integer());
         if let Some(format) = format.filter(|format| *format != i64::from(FORMAT)) {
             let message = format!("{} has the unknown format {format}", path.display());
-            return Err(Failure::new(Exit::LocalFile, message).hint("use the version of dfs-cli that created it"));
+            return Err(
+                Failure::new(FailureKind::LocalFile, message).hint("use the version of dfs-cli that created it")
+            );
         }
         ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
-            Failure::new(Exit::LocalFile, format_args!("{} is damaged", path.display()))
+            Failure::new(FailureKind::LocalFile, format_args!("{} is damaged", path.display()))
                 .hint("create a new cluster in another directory")
         })
     }
@@ -70,7 +71,7 @@ impl ClusterRecord {
         let cluster = self.cluster.map(|cluster| cluster.to_string());
         let ports = self.ports.iter().map(|(name, port)| (name.to_string(), *port)).collect();
         let text = toml::to_string(&RecordFile { format: FORMAT, cluster, ports });
-        let text = text.map_err(|error| Failure::new(Exit::Failure, error))?;
+        let text = text.map_err(|error| Failure::new(FailureKind::Other, error))?;
         local_file::replace(path, format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
@@ -113,7 +114,7 @@ mod tests {
         let read = |text: &str| {
             std::fs::write(&path, text).unwrap();
             let failure = ClusterRecord::read(&path).unwrap_err();
-            assert_eq!(failure.exit, Exit::LocalFile);
+            assert_eq!(failure.kind, FailureKind::LocalFile);
             failure.message
         };
         assert!(read("format = 3\nnodes = 7").contains("unknown format 3"));

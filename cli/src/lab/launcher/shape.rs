@@ -1,8 +1,7 @@
 //! The shape of a local cluster: how many metadata nodes, storage nodes and gateways it has.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::settings::write_quorum;
 use dfs_core::unit::count;
@@ -46,7 +45,7 @@ impl RequestedShape {
 impl Shape {
     /// Checks the numbers of metadata and storage nodes. The number of metadata nodes must be odd. There is no gateway.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
-        let refused = |message: String, hint: String| Err(Failure::new(Exit::Usage, message).hint(hint));
+        let refused = |message: String, hint: String| Err(Failure::new(FailureKind::Usage, message).hint(hint));
         match (metadata, storage) {
             (0, _) => refused(
                 "a cluster needs a metadata node".to_owned(),
@@ -72,8 +71,11 @@ impl Shape {
     /// Checks and changes the number of gateways.
     pub fn with_gateways(self, gateways: u16) -> Result<Shape, Failure> {
         if gateways > GATEWAYS_MAX {
-            return Err(Failure::new(Exit::Usage, format_args!("{gateways} gateways are too many for one machine"))
-                .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{gateways} gateways are too many for one machine"),
+            )
+            .hint(format_args!("use at most -g {GATEWAYS_MAX}")));
         }
         Ok(Shape { gateways, ..self })
     }
@@ -149,7 +151,7 @@ mod tests {
         assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
         let last = Shape::default().names().last().unwrap();
         assert_eq!(last.to_string(), "gateway-1");
-        assert_eq!(Shape::default().with_gateways(17).unwrap_err().exit, Exit::Usage);
+        assert_eq!(Shape::default().with_gateways(17).unwrap_err().kind, FailureKind::Usage);
         let copies = [1, 2, 3, 5].map(|storage| Shape::new(1, storage).unwrap().replication());
         assert_eq!(copies, [1, 2, 3, 3]);
     }

@@ -2,9 +2,8 @@
 
 use super::layout::create_private;
 use super::{ClusterRecord, Launcher, Process, log_file};
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
-use crate::local::local_file;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::local_file;
 use dfs_core::id::{NodeName, Role};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -52,7 +51,7 @@ impl Launcher {
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
         let mut child = command.spawn().map_err(|cause| {
             let message = format!("cannot start {name} as {}: {}", self.executable.display(), plain(&cause));
-            Failure::new(Exit::Failure, message)
+            Failure::new(FailureKind::Other, message)
         })?;
         // A process that has already ended gets no pid file. Its log contains the reason.
         let written = Process::with_pid(child.id()).map_or(Ok(()), |process| process.write(&self.layout.pid(name)));

@@ -1,8 +1,7 @@
 //! Stops the nodes of a local cluster, and deletes the cluster.
 
 use super::{DirectoryLock, LOCK_TIMEOUT, Launcher, Process};
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
+use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_core::id::NodeName;
 use rustix::process::Signal;
 use std::io;
@@ -107,8 +106,9 @@ impl Launcher {
     /// `timeout`.
     async fn signal(&self, mut processes: Processes, signal: Signal, timeout: Duration) -> Result<Processes, Failure> {
         for (name, process) in &processes {
-            let failed =
-                |cause| Failure::new(Exit::Failure, format_args!("cannot send a signal to {name}: {}", plain(&cause)));
+            let failed = |cause| {
+                Failure::new(FailureKind::Other, format_args!("cannot send a signal to {name}: {}", plain(&cause)))
+            };
             // A suspended process has to run before it can stop.
             process.signal(signal).and_then(|_| process.signal(Signal::CONT)).map_err(failed)?;
         }
@@ -151,14 +151,14 @@ impl Launcher {
 }
 
 pub(super) fn not_running(name: NodeName) -> Failure {
-    Failure::new(Exit::NotFound, format_args!("{name} is not running"))
+    Failure::new(FailureKind::NotFound, format_args!("{name} is not running"))
         .hint(format_args!("start it with `dfs-cli cluster restart {name}`"))
 }
 
 fn all_ended(left: Processes) -> Result<(), Failure> {
     match left.first() {
         None => Ok(()),
-        Some((name, _)) => Err(Failure::new(Exit::Failure, format_args!("{name} did not stop in time"))
+        Some((name, _)) => Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time"))
             .hint(format_args!("kill it with `dfs-cli cluster kill {name}`"))),
     }
 }

@@ -42,9 +42,12 @@ async fn a_node_is_killed_and_its_pid_forgotten() {
     assert!(launcher.running_nodes().unwrap().is_empty());
     assert_eq!(launcher.failure_of(name), None);
     let again = launcher.kill(name).await.unwrap_err();
-    assert!(again.exit == Exit::NotFound && again.message.contains("is not running"), "{again}");
+    assert!(again.kind == FailureKind::NotFound && again.message.contains("is not running"), "{again}");
     let unknown = launcher.kill("storage-9".parse().unwrap()).await.unwrap_err();
-    assert!(unknown.exit == Exit::NotFound && unknown.message.contains("there is no node storage-9"), "{unknown}");
+    assert!(
+        unknown.kind == FailureKind::NotFound && unknown.message.contains("there is no node storage-9"),
+        "{unknown}"
+    );
 }
 
 #[tokio::test]
@@ -58,7 +61,7 @@ async fn another_launcher_stops_what_one_has_started() {
     assert!(first.running(name).is_none());
     assert_eq!(second.purge().await.unwrap(), []);
     assert!(!directory.path().join("cluster").exists());
-    assert_eq!(second.purge().await.unwrap_err().exit, Exit::NotFound);
+    assert_eq!(second.purge().await.unwrap_err().kind, FailureKind::NotFound);
 }
 
 #[tokio::test]
@@ -78,13 +81,13 @@ async fn another_shape_than_the_directorys_is_refused() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let launcher = launcher(&world, directory.path(), RUNS);
-    assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().exit, Exit::Usage);
+    assert_eq!(launcher.up(shape(Some(2), None)).await.unwrap_err().kind, FailureKind::Usage);
     assert!(!directory.path().join("cluster").exists());
     launcher.layout.create().unwrap();
     launcher.create_record(Shape::new(1, 2).unwrap()).unwrap();
     let failure = launcher.up(shape(Some(3), None)).await.unwrap_err();
     assert!(failure.hint.is_some_and(|hint| hint.contains("use -m 1 -s 2")));
-    assert_eq!(launcher.up(shape(Some(1), Some(0))).await.unwrap_err().exit, Exit::Usage);
+    assert_eq!(launcher.up(shape(Some(1), Some(0))).await.unwrap_err().kind, FailureKind::Usage);
 }
 
 #[tokio::test]
@@ -95,8 +98,8 @@ async fn a_directory_with_something_else_in_it_is_left_alone() {
     launcher.layout.create().unwrap();
     let file = directory.path().join("cluster/thesis.tex");
     std::fs::write(&file, "precious").unwrap();
-    assert_eq!(launcher.up(shape(None, None)).await.unwrap_err().exit, Exit::AlreadyExists);
-    assert_eq!(launcher.purge().await.unwrap_err().exit, Exit::NotFound);
+    assert_eq!(launcher.up(shape(None, None)).await.unwrap_err().kind, FailureKind::AlreadyExists);
+    assert_eq!(launcher.purge().await.unwrap_err().kind, FailureKind::NotFound);
     // Deleting a cluster in this directory also keeps the user's file.
     launcher.record().unwrap_err();
     std::fs::remove_file(launcher.layout.lock()).unwrap();

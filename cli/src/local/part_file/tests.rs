@@ -1,6 +1,5 @@
 use super::*;
-use crate::local::local_file::tests::names;
-use crate::view::json::tests::file_info;
+use dfs_client::sample::{file_info, names};
 use dfs_core::id::CommitNumber;
 use dfs_core::unit::ChunkSize;
 use dfs_transport::world::World;
@@ -79,7 +78,7 @@ async fn what_is_not_a_file_is_never_replaced() {
     }
     assert!(names(directory.path()).is_empty());
     assert!(refused(Path::new("/dev/null")).hint.unwrap().contains("--out -"));
-    assert_eq!(refused(&directory.path().join("none/out")).exit, Exit::LocalFile);
+    assert_eq!(refused(&directory.path().join("none/out")).kind, FailureKind::LocalFile);
     let link = |name: &str, to: &str| {
         let link = directory.path().join(name);
         std::os::unix::fs::symlink(to, &link).unwrap();

@@ -2,13 +2,12 @@
 
 use super::{grant_table, principal_name};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use clap::Args;
 use clap::builder::TypedValueParser;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::GrantReport;
 use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;
@@ -121,7 +120,7 @@ impl RevokeArgs {
         let ChangedGrant { place, before, after } = changed.map_err(|error| explain(error, path))?;
         // A typing error must not look like a success.
         if before.is_empty() {
-            return Err(Failure::new(Exit::NotFound, format_args!("{principal} has no grant on {path}"))
+            return Err(Failure::new(FailureKind::NotFound, format_args!("{principal} has no grant on {path}"))
                 .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
         } else if after.is_empty() {
             note(format_args!("{principal} has no grant on {path} any more"));
@@ -179,10 +178,10 @@ fn directory() -> impl TypedValueParser<Value = RemotePath> {
 
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(Exit::NotFound, format_args!("no such directory: {path}"))
+        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
             .hint("see `dfs-cli ls` for the names that exist, or create it with `dfs-cli mkdir`"),
         ClientError::Refused(Refusal::NotDirectory) => {
-            Failure::new(Exit::Refused, format_args!("{path} is a file, and only directories have grants"))
+            Failure::new(FailureKind::Refused, format_args!("{path} is a file, and only directories have grants"))
                 .hint("name its directory, or move it to a directory of its own")
         }
         other => other.into(),

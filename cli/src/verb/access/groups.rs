@@ -3,12 +3,11 @@
 use super::{names, principal_name};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::GroupMembersReport;
 use dfs_client::{Client, World};
 use dfs_core::wire::metadata::Principal;
@@ -120,7 +119,7 @@ async fn remove_members(client: &Client, group: &str, users: &[String]) -> Resul
     let removed = client.users().set_membership(group, users, false).await?;
     note(format_args!("removed {} from {group}", count(removed.len() as u64, "user", "users")));
     match users.iter().find(|user| !removed.contains(user)) {
-        Some(user) => Err(Failure::new(Exit::NotFound, format_args!("{user} was not a member of {group}"))
+        Some(user) => Err(Failure::new(FailureKind::NotFound, format_args!("{user} was not a member of {group}"))
             .hint("see `dfs-cli groups list`")),
         None => Ok(()),
     }
@@ -133,14 +132,17 @@ async fn remove_whole(world: &World, client: &Client, group: &str, is_confirmed:
     let (members, principal) = (found.map(|found| found.members).unwrap_or_default(), Principal::Group(group.into()));
     let grants = client.grants().of(&principal).await?.len();
     if members.is_empty() && grants == 0 {
-        return Err(Failure::new(Exit::NotFound, format_args!("the group {group} has no members and no grants"))
-            .hint("see `dfs-cli groups list`"));
+        return Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("the group {group} has no members and no grants"),
+        )
+        .hint("see `dfs-cli groups list`"));
     }
     let (users, grants) = (count(members.len() as u64, "member", "members"), count(grants as u64, "grant", "grants"));
     if !is_confirmed
         && !confirmed(world, format!("remove the group {group}, with {users} and {grants}? [y/N] ")).await?
     {
-        return Err(Failure::new(Exit::Failure, "the group was not removed"));
+        return Err(Failure::new(FailureKind::Other, "the group was not removed"));
     }
     client.grants().revoke_all(&principal).await?;
     client.users().set_membership(group, &members, false).await?;

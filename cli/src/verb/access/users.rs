@@ -3,9 +3,8 @@
 use super::{bucket_limit, grant_table, names, principal_name};
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::descent::{self, DescentArgs};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use crate::command::descent;
+use crate::command::descent::DescentArgs;
 use crate::command::name_argument::directory_name;
 use crate::command::runtime::run_with_client;
 use crate::local::client_file::{ClientFileArgs, IssuedClientFile};
@@ -14,6 +13,7 @@ use crate::verb::machine::invite::{VALIDITY_DEFAULT, invite};
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::{Table, count, labelled};
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{UserReport, UserRightsReport};
 use dfs_client::{Client, ClientError, FileName, World};
 use dfs_core::descent::Ancestor;
@@ -268,8 +268,11 @@ impl IssueArgs {
     /// Fails if an option asks for a client file. In a cluster that signs certificates, users make their own keys.
     fn check_invitation(&self) -> Result<(), Failure> {
         if self.json || self.file.names_a_file() {
-            return Err(Failure::new(Exit::Usage, "this cluster gives users an invitation instead of a client file")
-                .hint("leave out --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "this cluster gives users an invitation instead of a client file",
+            )
+            .hint("leave out --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`"));
         }
         Ok(())
     }
@@ -343,7 +346,7 @@ async fn remove(
     }
     let question = format!("remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] ");
     if !is_confirmed && !confirmed(world, question).await? {
-        return Err(Failure::new(Exit::Failure, "the user was not removed"));
+        return Err(Failure::new(FailureKind::Other, "the user was not removed"));
     }
     client.users().remove(name).await?;
     note(format_args!("removed {name}; its files stay"));

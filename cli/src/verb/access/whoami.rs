@@ -2,12 +2,12 @@
 
 use super::{bucket_limit, grant_table, names};
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::moment::utc;
 use crate::view::output::show;
 use crate::view::table::labelled;
 use clap::Args;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::utc;
 use dfs_client::report::{UserReport, UserRightsReport, rfc3339};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -1,12 +1,11 @@
 //! `dashboard`: serves web pages that show the cluster.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
 use crate::command::runtime::run_with_client;
-use crate::dashboard::Dashboard;
 use crate::view::output::{note, print};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_dashboard::Dashboard;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use tokio::net::TcpListener;
@@ -38,7 +37,7 @@ impl DashboardArgs {
             async |world, client| {
                 let (listener, port) = listen(self.port).await.map_err(|cause| {
                     let port = self.port.unwrap_or(USUAL_PORT);
-                    Failure::new(Exit::Failure, format_args!("cannot listen on port {port}: {}", plain(&cause)))
+                    Failure::new(FailureKind::Other, format_args!("cannot listen on port {port}: {}", plain(&cause)))
                         .hint("choose another one with --port")
                 })?;
                 let dashboard = Dashboard::connect(world, client).await?;

@@ -1,12 +1,13 @@
 //! `df`: shows how much space is used and free.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::verb::file::du::keepers::{self, KeeperUsageReport};
+use crate::verb::file::du::keepers;
+use crate::verb::file::du::keepers::KeeperUsageReport;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::{ArgAction, Args};
+use dfs_client::failure::Failure;
 use dfs_core::id::InodeId;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{ClusterSummary, FileTarget, KeeperNames};

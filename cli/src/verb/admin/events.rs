@@ -2,14 +2,14 @@
 
 use super::nodes::mode::parse_storage_node;
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::json;
-use crate::view::moment::utc;
 use crate::view::output::print;
 use clap::Args;
 use dfs_client::ErrorKind;
+use dfs_client::failure::Failure;
 use dfs_client::report::EventReport;
+use dfs_client::report::moment::utc;
 use dfs_core::id::NodeName;
 use dfs_core::wire::metadata::Event;
 use std::time::Duration;

@@ -1,13 +1,12 @@
 //! `fsck`: lists the files and other keepers that lack live copies, from the metadata alone. It also recomputes the sums of usage.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::ClientError;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{FsckReport, KeepersAtRisk, unchecked_nodes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{ChunkTotals, FileAtRisk};
@@ -68,7 +67,7 @@ impl FsckArgs {
         if let Some(first) = wrong_usage.iter().flatten().next().filter(|_| totals.unavailable == 0) {
             let directories = count(wrong_usage.iter().flatten().count() as u64, "directory", "directories");
             return Err(Failure::new(
-                Exit::Integrity,
+                FailureKind::Integrity,
                 format_args!("the usage of {directories} is wrong, first of inode {first}"),
             )
             .hint("this is a bug, please report it; files are not affected, but `du` and quotas are"));
@@ -76,11 +75,14 @@ impl FsckArgs {
         let have = |chunks| count(chunks, "chunk has", "chunks have");
         match (totals.unavailable, totals.under_replicated) {
             (0, 0) => Ok(()),
-            (0, chunks) => Err(Failure::new(Exit::Incomplete, format_args!("{} too few live copies", have(chunks)))
-                .hint("`dfs-cli status` shows the progress of repair")),
-            (chunks, _) => Err(Failure::new(Exit::Integrity, format_args!("{} no live copy", have(chunks))).hint(
-                "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost",
-            )),
+            (0, chunks) => {
+                Err(Failure::new(FailureKind::Incomplete, format_args!("{} too few live copies", have(chunks)))
+                    .hint("`dfs-cli status` shows the progress of repair"))
+            }
+            (chunks, _) => Err(Failure::new(FailureKind::Integrity, format_args!("{} no live copy", have(chunks)))
+                .hint(
+                    "`dfs-cli why NAME` shows where the copies were; `dfs-cli give-up` ends the alarm if they are lost",
+                )),
         }
     }
 }

@@ -2,14 +2,13 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::KeeperReport;
 use dfs_client::{Client, FileName, LostKeeper};
 use dfs_core::wire::metadata::{Keeper, KeeperFate, KeeperRole, ObjectVersion};
@@ -104,7 +103,7 @@ impl GiveUpArgs {
                     && !tried.contains(keeper)
             };
             let lost = client.admin().lost_keepers(ROUND_MAX, is_wanted).await?.ok_or_else(|| {
-                Failure::new(Exit::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
+                Failure::new(FailureKind::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
             })?;
             if lost.is_empty() {
                 break;
@@ -113,7 +112,7 @@ impl GiveUpArgs {
                 return lost.iter().try_for_each(|lost| self.show(lost, None));
             }
             if !self.yes && !confirmed(world, question(&lost)).await? {
-                return Err(Failure::new(Exit::Failure, "these were not given up"));
+                return Err(Failure::new(FailureKind::Other, "these were not given up"));
             }
             for lost in lost {
                 if let Some(fate) = client.admin().give_up(&lost).await? {
@@ -125,11 +124,11 @@ impl GiveUpArgs {
         }
         if refused > 0 {
             let message = format!("{} not given up, because a copy may return", count(refused, "was", "were"));
-            return Err(Failure::new(Exit::Refused, message)
+            return Err(Failure::new(FailureKind::Refused, message)
                 .hint("start its node; or wait until that is dead, and not in maintenance"));
         }
         match (tried.is_empty(), self.target.all) {
-            (true, false) => Err(Failure::new(Exit::NotFound, format_args!("nothing to give up at {path}"))
+            (true, false) => Err(Failure::new(FailureKind::NotFound, format_args!("nothing to give up at {path}"))
                 .hint("`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds damage")),
             (true, true) => {
                 note("nothing to give up");

@@ -2,12 +2,11 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{LockReport, SessionReport};
 use dfs_client::{Client, SessionId, World};
 
@@ -65,15 +64,14 @@ impl LocksArgs {
 
     async fn end(&self, world: &World, client: &Client, id: SessionId) -> Result<(), Failure> {
         let Some(session) = client.sessions().list().await?.into_iter().find(|session| session.id == id) else {
-            return Err(
-                Failure::new(Exit::NotFound, format_args!("there is no session {id}")).hint("see `dfs-cli locks`")
-            );
+            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no session {id}"))
+                .hint("see `dfs-cli locks`"));
         };
         let (label, files) = (session.label.escape_debug(), count(session.files.into(), "file", "files"));
         let question =
             format!("end session {id} of {label}, which locks or holds {files}? Its programs get I/O errors. [y/N] ");
         if !self.yes && !confirmed(world, question).await? {
-            return Err(Failure::new(Exit::Failure, "the session was not ended"));
+            return Err(Failure::new(FailureKind::Other, "the session was not ended"));
         }
         client.sessions().end(id).await?;
         note(format_args!("ended session {id} of {label}"));

@@ -5,11 +5,10 @@ mod discard;
 mod recover;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::NodeAddress;
 use std::net::SocketAddr;
@@ -110,5 +109,5 @@ fn check_role(node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         return Ok(());
     }
-    Err(Failure::new(Exit::Usage, format_args!("{node} is not a metadata node")))
+    Err(Failure::new(FailureKind::Usage, format_args!("{node} is not a metadata node")))
 }

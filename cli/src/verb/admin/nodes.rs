@@ -4,21 +4,19 @@ mod detail;
 pub mod mode;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::leaderless::{self, Leaderless};
-use crate::view::moment::span_ms;
-use crate::view::node_list;
 use crate::view::output::show;
 use crate::view::table::Table;
+use crate::view::{leaderless, node_list};
 use clap::{Args, Subcommand};
 use detail::Detail;
-use dfs_client::report::NodesReport;
-use dfs_client::{ClusterNodes, MemberDescriptions};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::span_ms;
+use dfs_client::report::{NodesReport, words};
+use dfs_client::{ClusterNodes, Leaderless, MemberDescriptions};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Health, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo};
+use dfs_core::wire::metadata::{Health, MetadataNodeInfo, StorageLoad, StorageNodeInfo};
 use std::collections::BTreeMap;
 
 const EXAMPLES: &str = "\
@@ -68,7 +66,7 @@ impl NodesArgs {
                 let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
-                        let show = |known: &Leaderless| show(self.json, || known.report(), || known.table());
+                        let show = |known: &Leaderless| show(self.json, || known.report(), || leaderless::table(known));
                         return Err(leaderless::explain(client, error, show).await);
                     }
                 };
@@ -84,7 +82,7 @@ impl NodesArgs {
 }
 
 pub fn no_such_node(node: NodeName) -> Failure {
-    Failure::new(Exit::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
+    Failure::new(FailureKind::NotFound, format_args!("there is no node {node}")).hint("`dfs-cli nodes` lists all nodes")
 }
 
 fn or_unknown<T: ToString>(value: Option<T>) -> String {
@@ -99,7 +97,7 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     let mut metadata = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT"]);
     for node in &nodes.metadata {
         let MetadataNodeInfo { address, leads, term, matched, silent_ms, .. } = node;
-        let role = role(node);
+        let role = words::member_role(node);
         let contact = if *leads { "-".to_owned() } else { ago(*silent_ms) };
         metadata.row([
             &NodeName::metadata(address.node),
@@ -118,7 +116,7 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
         storage.row([
             &NodeName::storage(node.address.node),
             &node.address.address,
-            &state(node),
+            &words::storage_state(node),
             &node.incarnation,
             &or_unknown(node.load.map(|load| ByteCount(load.chunk_bytes))),
             &or_unknown(node.load.map(|load| ByteCount(load.available_bytes))),
@@ -157,73 +155,10 @@ fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     table.to_string()
 }
 
-pub fn role(node: &MetadataNodeInfo) -> &'static str {
-    match node.fault {
-        _ if node.leads => "leader",
-        Some(fault) => fault.word(),
-        None if node.votes => "follower",
-        None => "catching up",
-    }
-}
-
-pub fn state(node: &StorageNodeInfo) -> String {
-    let read_only = match node.load {
-        Some(load) if load.disk_hangs => ", disk hangs",
-        Some(load) if load.refuses_chunks => ", read-only",
-        _ => "",
-    };
-    let slow = if node.unreachable.is_some() {
-        ", unreachable"
-    } else if node.slow {
-        ", slow"
-    } else {
-        ""
-    };
-    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
-    format!("{}{mode}{read_only}{slow}", node.health)
-}
-
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use dfs_core::build::{Build, GitCommit, Version};
-    use dfs_core::id::{Incarnation, NodeId, StoreId};
-    use dfs_core::wire::NodeAddress;
-
-    pub fn address(node: u64) -> NodeAddress {
-        NodeAddress { node: NodeId(node), address: "127.0.0.1:7102".parse().unwrap() }
-    }
-
-    pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
-        MetadataNodeInfo {
-            address: address(node),
-            leads,
-            term: 1,
-            matched: None,
-            silent_ms,
-            votes: true,
-            differs: false,
-            fault: None,
-        }
-    }
-
-    /// Returns a storage node that has not sent a heartbeat to the leader yet.
-    pub fn storage_node(node: u64) -> StorageNodeInfo {
-        StorageNodeInfo {
-            location: Default::default(),
-            address: address(node),
-            incarnation: Incarnation(4),
-            store: StoreId(1),
-            build: Build { version: Version([1, 2, 3]), commit: GitCommit::parse("8d6aba2c31"), ..Build::default() },
-            health: Health::Unknown,
-            mode: NodeMode::Active,
-            silent_ms: None,
-            load: None,
-            slow_for: Vec::new(),
-            slow: false,
-            unreachable: None,
-        }
-    }
+    use dfs_client::sample::*;
 
     #[test]
     fn what_is_not_known_is_shown_so() {

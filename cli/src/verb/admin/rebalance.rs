@@ -1,15 +1,15 @@
 //! `rebalance`: follows the automatic rebalancing until it stops.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{Table, count};
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::words;
 use dfs_core::id::NodeName;
-use dfs_core::repair::{BalanceState, BalanceSummary};
+use dfs_core::repair::BalanceState;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::StorageLoad;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl RebalanceArgs {
                 let mut table = Table::new(["NODE", "LOCATION", "STATE", ">USED", ">FULL"]);
                 for node in client.admin().nodes().await?.storage {
                     let Some(load) = node.load else { continue };
-                    let (name, state) = (NodeName::storage(node.address.node), super::nodes::state(&node));
+                    let (name, state) = (NodeName::storage(node.address.node), words::storage_state(&node));
                     table.row([&name, &node.location, &state, &ByteCount(load.chunk_bytes), &fill(&load)]);
                 }
                 print(table)
@@ -61,29 +61,22 @@ async fn follow(client: &Client) -> Result<(), Failure> {
         sleep(INTERVAL).await;
         let balance = client.admin().status().await?.repair.balance;
         if balance.state == BalanceState::Off {
-            return Err(Failure::new(Exit::Refused, "rebalancing is off")
+            return Err(Failure::new(FailureKind::Refused, "rebalancing is off")
                 .hint("run `dfs-cli settings set rebalance_mib_per_s=32`"));
         }
         if printed.replace(balance) != Some(balance) {
-            note(progress(balance));
+            note(words::balance_progress(balance));
         }
         if balance.state == BalanceState::Balanced {
             return match client.admin().count_copies(None, drop).await?.misplaced {
                 0 => Ok(()),
                 chunks => Err(Failure::new(
-                    Exit::Incomplete,
+                    FailureKind::Incomplete,
                     format_args!("{} misplaced, and cannot move now", count(chunks, "chunk is", "chunks are")),
                 )
                 .hint("`dfs-cli fsck` lists the files, and `dfs-cli why FILE` the reasons")),
             };
         }
-    }
-}
-
-pub fn progress(BalanceSummary { state, moves, bytes }: BalanceSummary) -> String {
-    match moves {
-        0 => state.word().to_owned(),
-        _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
     }
 }
 

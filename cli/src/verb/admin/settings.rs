@@ -1,11 +1,10 @@
 //! `settings`: shows and changes cluster-wide settings.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, show};
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::SettingsReport;
 use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings, SettingChange, SettingKey, write_quorum};
 use std::collections::BTreeSet;
@@ -99,7 +98,7 @@ impl SettingsArgs {
 fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
     let mut keys = BTreeSet::new();
     match changes.iter().find(|change| !keys.insert(change.key)) {
-        Some(change) => Err(Failure::new(Exit::Usage, format_args!("{} is given twice", change.key))),
+        Some(change) => Err(Failure::new(FailureKind::Usage, format_args!("{} is given twice", change.key))),
         None => Ok(()),
     }
 }
@@ -147,7 +146,7 @@ mod tests {
         let changes = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
         assert!(check_unique(&changes(&["replication=1", "dead_after_ms=1min"])).is_ok());
         let failure = check_unique(&changes(&["replication=1", "replication=2"])).unwrap_err();
-        assert_eq!(failure.exit, Exit::Usage);
+        assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains("replication"), "{failure}");
     }
 }

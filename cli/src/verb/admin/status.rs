@@ -7,16 +7,14 @@ mod verdict;
 pub use figures::{condition, repair};
 
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
-use crate::view::json;
-use crate::view::leaderless::{self, Leaderless};
-use crate::view::node_report::{self, NodeReport};
 use crate::view::output::{print, show};
+use crate::view::{json, leaderless, node_report};
 use clap::Args;
 use dfs_client::diagnosis::Diagnosis;
+use dfs_client::failure::Failure;
 use dfs_client::report::{DiagnosisReport, StatusReport};
-use dfs_client::{Client, ClientError, World};
+use dfs_client::{Client, ClientError, Leaderless, NodeReport, World};
 use dfs_core::wire::metadata::ClusterSummary;
 
 const EXAMPLES: &str = "\
@@ -75,7 +73,7 @@ impl StatusArgs {
             show(self.json, || node_report::processes(nodes), || node_report::actors_table(nodes))
         };
         match client.admin().nodes().await {
-            Ok(nodes) => show(&node_report::fetch_all(client, &nodes).await),
+            Ok(nodes) => show(&client.admin().node_reports(&nodes).await),
             Err(error) => Err(leaderless::explain(client, error, |known| show(&known.members)).await),
         }
     }
@@ -107,9 +105,9 @@ impl Status {
             Err(error) => return Err(error.into()),
         };
         if matches!(error, ClientError::Unavailable { .. })
-            && let Some(members) = Leaderless::fetch(client).await
+            && let Some(members) = client.admin().leaderless().await
         {
-            let failure = Failure::from(error).hint(members.hint());
+            let failure = Failure::from(error).hint(leaderless::hint(&members));
             return Ok(Status {
                 diagnosis: members.diagnosis(),
                 known: ClusterState::Leaderless(members.into(), failure),
@@ -134,7 +132,7 @@ impl Status {
         let verdict = verdict::screen(&self.diagnosis);
         match &self.known {
             ClusterState::Led { summary, listen_ms } => verdict + "\n" + &figures::screen(summary, *listen_ms),
-            ClusterState::Leaderless(members, _) => verdict + "\n" + &members.screen(),
+            ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
             ClusterState::Unreachable(_) => verdict,
         }
     }

@@ -2,17 +2,17 @@
 
 mod screen;
 
-use super::{nodes, rebalance, status};
+use super::status;
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::keyboard::Keyboard;
-use crate::view::moment::{parse_span, utc};
-use crate::view::node_report;
 use crate::view::output::print;
 use crate::view::table::labelled;
 use crate::view::terminal::{Stream, TerminalSize};
 use clap::Args;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::{parse_span, utc};
+use dfs_client::report::words;
 use dfs_client::{Client, ClientError, World};
 use dfs_core::id::NodeName;
 use dfs_core::unit::ByteCount;
@@ -111,10 +111,10 @@ fn draw(screen: &Screen, takes_keys: bool) -> Result<(), Failure> {
 async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, ClientError> {
     let (summary, known, settings) =
         tokio::try_join!(client.admin().status(), client.admin().nodes(), client.admin().settings())?;
-    let roles = known.metadata.iter().map(|node| nodes::role(node).to_owned());
-    let states = roles.chain(known.storage.iter().map(nodes::state));
+    let roles = known.metadata.iter().map(|node| words::member_role(node).to_owned());
+    let states = roles.chain(known.storage.iter().map(words::storage_state));
     let (mut rows, mut slow) = (Vec::new(), Vec::new());
-    for (report, state) in node_report::fetch_all(client, &known).await.into_iter().zip(states) {
+    for (report, state) in client.admin().node_reports(&known).await.into_iter().zip(states) {
         let name = report.name;
         let Ok(now) = report.description else {
             rows.push(NodeRow { name, state, activity: None });
@@ -151,7 +151,7 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Snapshot, Cli
             ),
         ),
         ("repair", status::repair(&summary.repair, summary.pending_copies, settings.dead_after_ms)),
-        ("balance", rebalance::progress(summary.repair.balance)),
+        ("balance", words::balance_progress(summary.repair.balance)),
         ("slow", if slow.is_empty() { "none".to_owned() } else { slow.join(", ") }),
     ]);
     Ok(Snapshot { head, nodes: rows })

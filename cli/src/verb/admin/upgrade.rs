@@ -2,13 +2,12 @@
 
 use super::meta::backup::back_up;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::node_list::names;
 use crate::view::output::{note, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::UpgradeReport;
 use dfs_client::{Client, UpgradeStatus};
 use dfs_core::id::NodeName;
@@ -94,7 +93,7 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
     let lacking = status.lacking();
     if !lacking.is_empty() {
         let message = format!("format level {next} is not known to be supported by {}", names(&lacking));
-        return Err(Failure::new(Exit::Refused, message)
+        return Err(Failure::new(FailureKind::Refused, message)
             .hint("start them with the new release, or remove them from the cluster"));
     }
     note("taking a snapshot of the metadata");

@@ -4,22 +4,22 @@ pub mod report;
 
 use super::{events, nodes, rebalance, status};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use crate::command::runtime::run_with_client;
-use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::table::{Table, count};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::span;
+use dfs_client::report::words;
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
-use dfs_core::repair::{ChunkExplanation, NodeVerdict, WaitReason};
+use dfs_core::repair::ChunkExplanation;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
-    ChunkTotals, ExplainChunks, Extent, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
+    ChunkTotals, ExplainChunks, Health, Keeper, KeeperNames, KeptBlob, NodeMode, ReceiptFilter, StorageNodeInfo,
 };
 use report::{ChunkAnswer, WhyReport};
 
@@ -61,7 +61,7 @@ impl WhyArgs {
         if subject.parse::<NodeName>().is_ok() {
             return node(
                 client,
-                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(Exit::Usage, why))?,
+                nodes::mode::parse_storage_node(subject).map_err(|why| Failure::new(FailureKind::Usage, why))?,
             )
             .await;
         }
@@ -72,13 +72,14 @@ impl WhyArgs {
             let found = client.admin().explain(vec![range]).await?;
             return chunk(
                 client,
-                &found.ok_or_else(|| Failure::new(Exit::NotFound, format_args!("there is no chunk {subject}")))?,
+                &found
+                    .ok_or_else(|| Failure::new(FailureKind::NotFound, format_args!("there is no chunk {subject}")))?,
             )
             .await
             .map(WhyReport::Chunk);
         }
         let name = self.name.clone().map_or_else(|| FileName::new(subject), Ok);
-        file(client, name.map_err(|why| Failure::new(Exit::Usage, why))?).await
+        file(client, name.map_err(|why| Failure::new(FailureKind::Usage, why))?).await
     }
 }
 
@@ -94,7 +95,7 @@ async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
         info => info?,
     };
     let others = lacking(&others);
-    let ranges = client.tree().extents(info.revision()).await?.iter().map(chunk_range).collect();
+    let ranges = client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
         let what = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(WhyReport::FileWithoutChunks {
@@ -138,7 +139,12 @@ async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, 
     let mut table = Table::new([""; 4]).without_heading();
     for (verdict, id) in told.nodes.iter().take(NODES_MAX) {
         let Some(node) = known.iter().find(|node| node.address.node == *id) else { continue };
-        table.row([&NodeName::storage(*id), &node.location, &nodes::state(node), &verdict_text(*verdict)]);
+        table.row([
+            &NodeName::storage(*id),
+            &node.location,
+            &words::storage_state(node),
+            &words::verdict_text(*verdict),
+        ]);
     }
     let more = match told.nodes.len().saturating_sub(NODES_MAX) {
         0 => String::new(),
@@ -150,66 +156,17 @@ async fn chunk(client: &Client, told: &ChunkExplanation) -> Result<ChunkAnswer, 
         chunk: vec![live_copies(told)],
         keepers: client.admin().keepers_of(told.chunk.blob.number).await?.iter().map(Keeper::to_string).collect(),
         waits: Vec::from_iter(told.waits.map(|why| why.to_string())),
-        next: vec![next_for_chunk(told).to_owned()],
+        next: vec![words::next_for_chunk(told).to_owned()],
         nodes: format!("{table}{more}").trim_end().lines().map(str::to_owned).collect(),
         receipts: if receipts.is_empty() { vec![placed.to_owned()] } else { receipts },
     })
 }
 
-/// Returns the chunks that an extent uses.
-pub fn chunk_range(extent: &Extent) -> ExplainChunks {
-    let index = |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
-    ExplainChunks { blob: extent.blob, first: index(extent.from), last: index(extent.from + extent.length - 1) }
-}
-
-/// Returns what to do about a chunk.
-pub fn next_for_chunk(told: &ChunkExplanation) -> &'static str {
-    match told.waits {
-        Some(why) => way_out(why),
-        None if told.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
-        None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
-        None => "nothing to do",
-    }
-}
-
-pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
-    match verdict {
-        NodeVerdict::Verified => "has a copy, and has read it back",
-        NodeVerdict::Holds => "has a copy",
-        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
-        NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
-        NodeVerdict::Receives => "is getting a copy",
-        NodeVerdict::Free => "could take a copy",
-        NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
-        NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
-        NodeVerdict::NoRoom => "not chosen: its disk is full or has failed",
-        NodeVerdict::Unusable => "not chosen in this state",
-    }
-}
-
-pub fn way_out(why: WaitReason) -> &'static str {
-    match why {
-        WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
-        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
-        WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
-        WaitReason::NoTarget => "start or add a storage node, or make room on one",
-        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
-            "start or add a host, or make room on the one without a copy"
-        }
-        WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
-        WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
-            "wait, or raise the setting repair_share"
-        }
-        WaitReason::Listening | WaitReason::UploadUnderWay | WaitReason::LeftToPrimary | WaitReason::UnderWay => {
-            "wait; repair needs no help"
-        }
-    }
-}
-
 async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure> {
     let (info, summary) = (nodes::mode::find(client, name).await?, client.admin().status().await?);
     let troubled = summary.storage_troubled.iter().find(|node| node.address.node == name.id);
-    let state = troubled.map_or_else(|| nodes::state(&info), |node| status::condition(node, summary.cluster_time));
+    let state =
+        troubled.map_or_else(|| words::storage_state(&info), |node| status::condition(node, summary.cluster_time));
     let disk = info.load.map(|load| {
         format!("{} full; {} since its start", rebalance::fill(&load), count(load.disk_errors, "error", "errors"))
     });

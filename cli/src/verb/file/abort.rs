@@ -1,14 +1,13 @@
 //! `abort`: gives up unfinished uploads, so that they no longer take space.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{NameArgs, RemotePath, Selection};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{ClientError, Tree};
 use dfs_core::wire::metadata::{ListUploads, UploadList};
 
@@ -48,14 +47,14 @@ impl AbortArgs {
         let selections = match path.file() {
             _ if self.recursive => path.selections(),
             Some(name) => vec![Selection::File(name.clone())],
-            None => return Err(Failure::new(Exit::Usage, format_args!("{path} is a directory")).hint("use -r")),
+            None => return Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("use -r")),
         };
         let mut aborted = 0;
         for selection in &selections {
             aborted += abort_selected(tree, selection).await?;
         }
         if aborted == 0 {
-            return Err(Failure::new(Exit::NotFound, format_args!("there is no unfinished upload of {path}"))
+            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no unfinished upload of {path}"))
                 .hint("see `dfs-cli list --all`, and use -r for a directory"));
         }
         if !self.quiet {

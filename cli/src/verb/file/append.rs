@@ -2,8 +2,6 @@
 
 use super::upload;
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_interruptible;
@@ -11,6 +9,7 @@ use crate::view::json;
 use crate::view::output::print;
 use crate::view::progress::ProgressDisplay;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::FileReport;
 use dfs_client::{ClientError, Replace, Source, UploadRequest};
 use dfs_core::name::FileName;
@@ -59,7 +58,7 @@ impl AppendArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (file, target) = (self.source.clone().or(self.file.clone()).unwrap_or_default(), self.target());
         target.check_new()?;
-        let not_a_file = || Failure::new(Exit::Usage, format_args!("cannot append to {target}: name a file"));
+        let not_a_file = || Failure::new(FailureKind::Usage, format_args!("cannot append to {target}: name a file"));
         let name = target.file().ok_or_else(not_a_file)?;
         run_interruptible(async |world| {
             let progress = ProgressDisplay::new("appending to", &name.to_string(), self.quiet || self.json);
@@ -77,8 +76,8 @@ impl AppendArgs {
             progress.finish("appended to");
             if self.json { print(format_args!("{}\n", json::line(&FileReport::from(&grown)))) } else { Ok(()) }
         })
-        .map_err(|failure| match failure.exit {
-            Exit::Interrupted => self.with_doubt(failure),
+        .map_err(|failure| match failure.kind {
+            FailureKind::Interrupted => self.with_doubt(failure),
             _ => failure,
         })
     }
@@ -105,10 +104,10 @@ impl AppendArgs {
         appended.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
                 let why = "it is a directory, or it is below a file";
-                Failure::new(Exit::AlreadyExists, format_args!("cannot append to {}: {why}", self.target()))
+                Failure::new(FailureKind::AlreadyExists, format_args!("cannot append to {}: {why}", self.target()))
             }
             ClientError::Refused(Refusal::NotRegularFile) => Failure::new(
-                Exit::AlreadyExists,
+                FailureKind::AlreadyExists,
                 format_args!("cannot append to {}: it is not a regular file", self.target()),
             ),
             error @ ClientError::Unavailable { .. } => self.with_doubt(error.into()),

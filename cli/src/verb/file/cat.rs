@@ -2,12 +2,12 @@
 
 use super::download::write_all;
 use crate::command::bandwidth::TransferArgs;
-use crate::command::failure::Failure;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
 use crate::command::runtime::run_with_client;
 use crate::local::standard_stream::StandardOutput;
 use clap::Args;
+use dfs_client::failure::Failure;
 use dfs_client::{ByteRange, DownloadRequest, FileName};
 
 const EXAMPLES: &str = "\

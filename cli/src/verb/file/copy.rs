@@ -6,8 +6,6 @@ use super::download::DownloadArgs;
 use super::sync::{SyncOptions, relay, synchronise};
 use super::upload::UploadArgs;
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::location::Location;
 use crate::command::name_argument::file_name;
 use crate::command::operands::{check_distinct, check_target, for_each};
@@ -18,6 +16,7 @@ use crate::view::output::note;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, FileInfo, Replace, UploadRequest};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -67,7 +66,7 @@ impl CopyArgs {
         let locations = self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
         if let Some((target, sources)) = locations.split_last() {
             if sources.iter().any(|source| source.is_local() != sources[0].is_local()) {
-                return Err(Failure::new(Exit::Usage, "the sources are not in the same place")
+                return Err(Failure::new(FailureKind::Usage, "the sources are not in the same place")
                     .hint("copy local files and those of a cluster in separate commands"));
             }
             let CopyArgs { recursive, overwrite, quiet, .. } = self;
@@ -83,7 +82,7 @@ impl CopyArgs {
         let paths = self.paths.iter().map(|path| RemotePath::from_argument(path));
         let paths = paths.chain([&self.from, &self.to].into_iter().flatten().map(|name| Ok(name.clone().into())));
         let copied = self.copy_stored(&paths.collect::<Result<Vec<_>, _>>().map_err(|failure| self.advise(failure))?);
-        copied.map_err(|failure| if failure.exit == Exit::NotFound { self.advise(failure) } else { failure })
+        copied.map_err(|failure| if failure.kind == FailureKind::NotFound { self.advise(failure) } else { failure })
     }
 
     /// Adds advice for users who may have meant a local path.
@@ -100,7 +99,9 @@ impl CopyArgs {
     fn copy_stored(&self, paths: &[RemotePath]) -> Result<(), Failure> {
         let Some((target, sources)) = paths.split_last() else { return Ok(()) };
         if target.is_current_directory() {
-            return Err(self.advise(Failure::new(Exit::Usage, "the target is local, but no source is in a cluster")));
+            return Err(
+                self.advise(Failure::new(FailureKind::Usage, "the target is local, but no source is in a cluster"))
+            );
         }
         let (from, to) = (self.cluster.of(sources)?, self.cluster.of([target])?);
         run_with_client(
@@ -204,7 +205,7 @@ impl CopyArgs {
         let is_refused = !self.overwrite && to.tree().find(paths[1].below_root()?.clone()).await?.is_some();
         let [source, target] = paths.map(Location::Cluster);
         if is_refused {
-            return Err(Failure::new(Exit::AlreadyExists, format_args!("{target} already exists"))
+            return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{target} already exists"))
                 .hint("add files to it and replace those that differ with --overwrite, or use `dfs-cli sync`"));
         }
         synchronise(world, [&source, &target], &SyncOptions::of_copy(self.quiet), &self.cluster, &Kept::default()).await
@@ -214,13 +215,17 @@ impl CopyArgs {
 /// Converts the error of a copy into a message that contains the names.
 fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(Exit::NotFound, format_args!("no such file or directory: {from}")),
-        ClientError::NameExists { name } => Failure::new(Exit::AlreadyExists, format_args!("{name} already exists"))
-            .hint("choose another name, or replace existing files with --overwrite"),
+        ClientError::NotFound { .. } => {
+            Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
+        }
+        ClientError::NameExists { name } => {
+            Failure::new(FailureKind::AlreadyExists, format_args!("{name} already exists"))
+                .hint("choose another name, or replace existing files with --overwrite")
+        }
         ClientError::Refused(Refusal::NameConflict) => {
             let message =
                 format!("cannot copy {from} to {to}: the new name is a directory, below {from} itself or below a file");
-            Failure::new(Exit::AlreadyExists, message).hint("choose another name")
+            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         other => other.into(),
     }
@@ -238,7 +243,7 @@ mod tests {
             (ClientError::Refused(Refusal::NameConflict), "below a file"),
         ] {
             let failure = explain(error, &from, &to);
-            assert_eq!(failure.exit, Exit::AlreadyExists);
+            assert_eq!(failure.kind, FailureKind::AlreadyExists);
             assert!(failure.message.contains(word) && failure.hint.is_some(), "{failure}");
         }
     }

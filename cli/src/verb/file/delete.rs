@@ -2,8 +2,6 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::many_files::{check_complete, failure_notes};
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::operands::for_each;
@@ -12,6 +10,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{NameBytes, OperationId, Removal, Tree};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
@@ -124,7 +123,7 @@ impl DeleteArgs {
             }
         }
         if found.files + found.directories > 0 && !confirmed(world, question(prefixes, &found)).await? {
-            return Err(Failure::new(Exit::Failure, "nothing was deleted"));
+            return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }
         Ok(())
     }
@@ -158,9 +157,9 @@ fn deleted(file: &FileInfo) -> String {
 fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     let FileInfo { inode, name, links, .. } = file;
     match links {
-        0 => Err(Failure::new(Exit::NotFound, format_args!("inode {inode} is already deleted"))),
+        0 => Err(Failure::new(FailureKind::NotFound, format_args!("inode {inode} is already deleted"))),
         1 => Ok(name.clone()),
-        _ => Err(Failure::new(Exit::Refused, format_args!("inode {inode} has {links} names, such as {name}"))
+        _ => Err(Failure::new(FailureKind::Refused, format_args!("inode {inode} has {links} names, such as {name}"))
             .hint("delete each by its name")),
     }
 }
@@ -191,7 +190,7 @@ fn summary(prefix: &NameBytes, removal: Removal) -> Result<String, Failure> {
     }
     check_complete(&deleted, "deleted", failed, stopped)?;
     if files + directories + gone == 0 {
-        return Err(Failure::new(Exit::NotFound, format_args!("no name begins with {prefix:?}")));
+        return Err(Failure::new(FailureKind::NotFound, format_args!("no name begins with {prefix:?}")));
     }
     Ok(deleted)
 }
@@ -199,13 +198,16 @@ fn summary(prefix: &NameBytes, removal: Removal) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::file_info;
     use dfs_client::ClientError;
+    use dfs_client::sample::file_info;
 
     #[test]
     fn an_inode_number_deletes_only_a_file_with_one_name() {
-        let name = |links| only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.exit);
-        assert_eq!([0, 1, 2].map(name), [Err(Exit::NotFound), Ok(FileName::new("a").unwrap()), Err(Exit::Refused)]);
+        let name = |links| only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.kind);
+        assert_eq!(
+            [0, 1, 2].map(name),
+            [Err(FailureKind::NotFound), Ok(FileName::new("a").unwrap()), Err(FailureKind::Refused)]
+        );
     }
 
     #[test]
@@ -224,12 +226,12 @@ mod tests {
         assert_eq!(told, "deleted 1 file (1 B), 3 already gone or replaced");
         let failure = summary(&"a/".into(), Removal { failed: 1, ..done() }).unwrap_err();
         assert_eq!(
-            (failure.exit, failure.message.as_str()),
-            (Exit::Failure, "deleted 2 files (2 KiB); 1 could not be deleted")
+            (failure.kind, failure.message.as_str()),
+            (FailureKind::Other, "deleted 2 files (2 KiB); 1 could not be deleted")
         );
-        assert_eq!(summary(&"a/".into(), Removal::default()).unwrap_err().exit, Exit::NotFound);
+        assert_eq!(summary(&"a/".into(), Removal::default()).unwrap_err().kind, FailureKind::NotFound);
         let failure = summary(&"a/".into(), Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
-        assert_eq!(failure.exit, Exit::Refused);
+        assert_eq!(failure.kind, FailureKind::Refused);
         assert!(failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "), "{failure}");
     }
 }

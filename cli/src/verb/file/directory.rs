@@ -1,13 +1,12 @@
 //! `mkdir` and `rmdir`: create and remove directories.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{NameArgs, RemotePath};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, World};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -95,15 +94,16 @@ impl CommonArgs {
 /// Converts the error of a request about a directory into a message that contains its name.
 pub fn explain(error: ClientError, name: &FileName) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(Exit::NotFound, format_args!("no such directory: {name}")),
-        ClientError::NameExists { .. } => Failure::new(Exit::AlreadyExists, format_args!("{name} is a file"))
+        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}")),
+        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
             .hint("choose another name, or delete or move the file first"),
-        ClientError::Refused(Refusal::NameConflict) => {
-            Failure::new(Exit::AlreadyExists, format_args!("cannot create {name}: a directory in its path is a file"))
-                .hint("choose another name")
-        }
+        ClientError::Refused(Refusal::NameConflict) => Failure::new(
+            FailureKind::AlreadyExists,
+            format_args!("cannot create {name}: a directory in its path is a file"),
+        )
+        .hint("choose another name"),
         ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
-            Failure::new(Exit::Refused, format_args!("cannot remove {name}: {refusal}"))
+            Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
                 .hint(format_args!("delete it with everything in it: delete -r {name}/"))
         }
         other => other.into(),

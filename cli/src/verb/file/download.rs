@@ -5,13 +5,10 @@ mod target;
 pub mod tree;
 
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::RemotePath;
 use crate::command::runtime::run_with_client;
-use crate::local::local_file::{directory_of, is_stream, open_stream, sync};
 use crate::local::part_file::Kept;
 use crate::local::special_file;
 use crate::local::standard_stream::StandardOutput;
@@ -19,8 +16,9 @@ use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::Args;
-use dfs_client::{Client, DownloadRequest, FileReader, Progress};
-use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{directory_of, is_stream, open_stream, sync};
+use dfs_client::{Client, DownloadRequest, FileReader, PARALLEL_DEFAULT, PARALLEL_MAX, Progress};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
@@ -160,10 +158,10 @@ impl Download<'_> {
         let result = match result {
             Ok(Transferred { outcome: TransferOutcome::SkippedLink, .. }) => {
                 let message = format!("{name} is a symbolic link that points outside of the directory");
-                Err(Failure::new(Exit::Refused, message).hint("use --all-links to restore it"))
+                Err(Failure::new(FailureKind::Refused, message).hint("use --all-links to restore it"))
             }
             Ok(Transferred { outcome: TransferOutcome::SkippedDevice, .. }) => {
-                Err(Failure::new(Exit::Refused, format_args!("{name} is a device node"))
+                Err(Failure::new(FailureKind::Refused, format_args!("{name} is a device node"))
                     .hint("use --privileged to create it"))
             }
             result => result,
@@ -239,7 +237,7 @@ impl Download<'_> {
 }
 
 fn stopped() -> Failure {
-    Failure::new(Exit::Failure, "the download was stopped")
+    Failure::new(FailureKind::Other, "the download was stopped")
 }
 
 /// Writes all bytes from `reader` to `writer`. `failed` converts a write error into a failure.

@@ -3,7 +3,6 @@
 pub mod keepers;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{RemotePath, remote_path};
@@ -11,6 +10,7 @@ use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgAction, Args};
+use dfs_client::failure::Failure;
 use dfs_client::report::UsageReport;
 use dfs_client::{ClientError, FileName, NameBytes, Tree};
 use dfs_core::refusal::Refusal;

@@ -1,16 +1,15 @@
 //! `list` and `ls`: print files, directories and open (unfinished) uploads. Prints each page as it arrives.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::remote_path::{RemotePath, Selection, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::json;
-use crate::view::moment::{span_ms, utc};
 use crate::view::output::print;
 use crate::view::table::Table;
 use crate::view::terminal::{Stream, Tone};
 use clap::{ArgAction, Args};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::{
     DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport, UploadListReport, chunk_count,
 };
@@ -132,7 +131,7 @@ impl CommonArgs {
     fn run(&self, directory: &NameBytes) -> Result<(), Failure> {
         if self.prefix.as_ref().is_some_and(|prefix| prefix.len() > NAME_BYTES_MAX) {
             let message = format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
-            return Err(Failure::new(Exit::Usage, message));
+            return Err(Failure::new(FailureKind::Usage, message));
         }
         let selections: Vec<Selection> = match &self.paths[..] {
             [] => vec![Selection::Prefix(self.prefix.clone().unwrap_or_default())],
@@ -343,7 +342,8 @@ fn upload_table(uploads: &[OpenUpload]) -> Table<5> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::{directory_info, file_info, trash_item, value};
+    use crate::view::json::tests::value;
+    use dfs_client::sample::{directory_info, file_info, trash_item};
     use dfs_core::time::WallTime;
     use dfs_core::unit::ChunkSize;
     use dfs_core::wire::metadata::FileInfo;

@@ -4,18 +4,18 @@ pub mod fstab;
 
 use super::umount::waiting_for;
 use crate::command::bandwidth::BandwidthArgs;
-use crate::command::connect::{self, ClusterChoice};
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
+use crate::command::connect::ClusterChoice;
 use crate::command::interrupt::Interrupt;
 use crate::command::location::Location;
 use crate::command::name_argument::directory_name;
-use crate::command::runtime;
+use crate::command::{connect, runtime};
 use crate::local::base_directory::BaseDirectory;
 use crate::view::logging::Repeats;
-use crate::view::moment;
-use crate::view::output::{self, note};
+use crate::view::output;
+use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::report::moment;
 use dfs_client::{ClientSettings, FileName, World};
 use dfs_core::unit::{ByteCount, InvalidByteCount};
 use dfs_mount::{INODE_CACHE_BYTES, Mount, MountError, MountSettings};
@@ -100,7 +100,7 @@ impl MountArgs {
                 self.cluster.cluster = source.cluster.map(|name| name.path()).transpose()?.or(self.cluster.cluster);
             }
             Some(local) => {
-                return Err(Failure::new(Exit::Usage, format_args!("{local} is not in a cluster"))
+                return Err(Failure::new(FailureKind::Usage, format_args!("{local} is not in a cluster"))
                     .hint("write what to mount as dfs:PATH or CLUSTER:PATH, and the local directory after it"));
             }
             None => {}
@@ -188,18 +188,20 @@ impl MountArgs {
         match error {
             MountError::Client(error) => error.into(),
             MountError::NoPrefix(ref name) => {
-                Failure::new(Exit::NotFound, &error).hint(format_args!("create it: dfs-cli mkdir {name}"))
+                Failure::new(FailureKind::NotFound, &error).hint(format_args!("create it: dfs-cli mkdir {name}"))
             }
             MountError::MountPoint(cause) => Failure::local_file("mount on", &self.directory, &cause),
-            MountError::AlreadyMounted => Failure::new(Exit::AlreadyExists, error)
+            MountError::AlreadyMounted => Failure::new(FailureKind::AlreadyExists, error)
                 .hint(format_args!("unmount it first: dfs-cli umount {}", self.directory.display())),
             MountError::TemporaryDirectory(cause) => {
                 Failure::local_file("write to", &self.temp_dir, &cause).hint(OTHER_DIRECTORY)
             }
-            MountError::HidesTemporaryDirectory => Failure::new(Exit::Usage, error).hint(OTHER_DIRECTORY),
-            MountError::Kernel(cause) => Failure::new(Exit::Refused, format_args!("cannot mount: {}", plain(&cause)))
-                .hint("mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)"),
-            MountError::NotStored { .. } => Failure::new(Exit::Unavailable, error),
+            MountError::HidesTemporaryDirectory => Failure::new(FailureKind::Usage, error).hint(OTHER_DIRECTORY),
+            MountError::Kernel(cause) => {
+                Failure::new(FailureKind::Refused, format_args!("cannot mount: {}", plain(&cause)))
+                    .hint("mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)")
+            }
+            MountError::NotStored { .. } => Failure::new(FailureKind::Unavailable, error),
         }
     }
 }
@@ -219,10 +221,10 @@ fn start_in_background() -> Result<(), Failure> {
         Ok(if is_ready { Some(0) } else { child.wait()?.code() })
     };
     let code = start()
-        .map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot start a process: {}", plain(&cause))))?;
-    match Exit::ALL.iter().find(|(exit, _)| Some(exit.number().into()) == code) {
-        Some((Exit::Done, _)) => Ok(()),
-        Some((exit, _)) => Err(Failure::new(*exit, "")),
-        None => Err(Failure::new(Exit::Failure, "the process of the mount was killed")),
+        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a process: {}", plain(&cause))))?;
+    match code.and_then(crate::command::exit::kind_of) {
+        _ if code == Some(0) => Ok(()),
+        Some(kind) => Err(Failure::new(kind, "")),
+        None => Err(Failure::new(FailureKind::Other, "the process of the mount was killed")),
     }
 }

@@ -1,14 +1,13 @@
 //! `move`: renames a file or a directory.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use crate::command::operands::{check_distinct, check_target, for_each};
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -43,7 +42,7 @@ pub struct MoveArgs {
 impl MoveArgs {
     pub fn run(self) -> Result<(), Failure> {
         if self.paths.iter().any(|path| path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()) {
-            return Err(Failure::new(Exit::Usage, "files cannot be moved from or to this machine")
+            return Err(Failure::new(FailureKind::Usage, "files cannot be moved from or to this machine")
                 .hint("use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, and write the root as /"));
         }
         self.paths.last().map_or(Ok(()), RemotePath::check_new)?;
@@ -89,19 +88,21 @@ impl MoveArgs {
 /// Converts the error of a move into a message that contains the old and the new name.
 fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(Exit::NotFound, format_args!("no such file or directory: {from}")),
-        ClientError::NameExists { .. } => Failure::new(Exit::AlreadyExists, format_args!("{to} already exists"))
+        ClientError::NotFound { .. } => {
+            Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
+        }
+        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{to} already exists"))
             .hint("choose another name, or delete or move that file first"),
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!("cannot move {from} to {to}: the new name is below a file");
-            Failure::new(Exit::AlreadyExists, message).hint("choose another name")
+            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         ClientError::Refused(refusal @ Refusal::MoveIntoItself) => {
-            Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
+            Failure::new(FailureKind::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
                 .hint(format_args!("choose a name outside of {from}"))
         }
         ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => {
-            Failure::new(Exit::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
+            Failure::new(FailureKind::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
                 .hint("choose a shorter name")
         }
         other => other.into(),
@@ -115,14 +116,14 @@ mod tests {
     #[test]
     fn every_refusal_of_a_move_says_what_is_wrong_and_what_to_do() {
         let (from, to) = (FileName::new("a").unwrap(), FileName::new("b/c").unwrap());
-        for (error, exit, word) in [
-            (ClientError::NameExists { name: to.clone() }, Exit::AlreadyExists, "b/c already exists"),
-            (ClientError::Refused(Refusal::NameConflict), Exit::AlreadyExists, "below a file"),
-            (ClientError::Refused(Refusal::MoveIntoItself), Exit::Refused, "into itself"),
-            (ClientError::Refused(Refusal::NameTooLong), Exit::Refused, "exceed 32768 bytes"),
+        for (error, kind, word) in [
+            (ClientError::NameExists { name: to.clone() }, FailureKind::AlreadyExists, "b/c already exists"),
+            (ClientError::Refused(Refusal::NameConflict), FailureKind::AlreadyExists, "below a file"),
+            (ClientError::Refused(Refusal::MoveIntoItself), FailureKind::Refused, "into itself"),
+            (ClientError::Refused(Refusal::NameTooLong), FailureKind::Refused, "exceed 32768 bytes"),
         ] {
             let failure = explain(error, &from, &to);
-            assert_eq!(failure.exit, exit);
+            assert_eq!(failure.kind, kind);
             assert!(failure.message.contains(word), "{failure}");
             assert!(failure.hint.is_some());
         }

@@ -2,8 +2,6 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::file_name;
 use crate::command::remote_path::{RemotePath, Selection, remote_path};
 use crate::command::runtime::run_with_client;
@@ -11,6 +9,7 @@ use crate::view::json;
 use crate::view::output::{note, print};
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::PurgeReport;
 use dfs_client::{Client, ClientError, NameBytes, Removal};
 use dfs_core::limit::LIST_PAGE_MAX;
@@ -91,7 +90,7 @@ impl PurgeArgs {
             return self.target.nothing_found(&selections);
         }
         if !self.yes && !confirmed(world, question(&selections, &found)).await? {
-            return Err(Failure::new(Exit::Failure, "nothing was purged"));
+            return Err(Failure::new(FailureKind::Other, "nothing was purged"));
         }
         let mut all = Purged::default();
         for selection in selections {
@@ -111,7 +110,9 @@ impl Target {
         match path.file() {
             _ if is_recursive => Ok(path.selections()),
             Some(name) => Ok(vec![Selection::File(name.clone())]),
-            None => Err(Failure::new(Exit::Usage, format_args!("{path} is a directory")).hint("purge it with -r")),
+            None => {
+                Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("purge it with -r"))
+            }
         }
     }
 
@@ -120,7 +121,7 @@ impl Target {
         if self.all {
             return Ok(Purged::default());
         }
-        Err(Failure::new(Exit::NotFound, format_args!("there is no deleted file {}", place(selections)))
+        Err(Failure::new(FailureKind::NotFound, format_args!("there is no deleted file {}", place(selections)))
             .hint("see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory"))
     }
 }
@@ -189,14 +190,14 @@ mod tests {
     #[test]
     fn the_root_is_purged_only_with_all_and_a_directory_only_with_r() {
         for (name, is_recursive) in [("/", true), ("", true), ("a/", false)] {
-            assert_eq!(selections(name, is_recursive).unwrap_err().exit, Exit::Usage, "{name}");
+            assert_eq!(selections(name, is_recursive).unwrap_err().kind, FailureKind::Usage, "{name}");
         }
     }
 
     #[test]
     fn nothing_to_purge_is_an_error_unless_all_was_asked_for() {
-        let exit = |all| Target { all, ..Target::default() }.nothing_found(&[]).err().map(|failure| failure.exit);
-        assert_eq!([false, true].map(exit), [Some(Exit::NotFound), None]);
+        let kind = |all| Target { all, ..Target::default() }.nothing_found(&[]).err().map(|failure| failure.kind);
+        assert_eq!([false, true].map(kind), [Some(FailureKind::NotFound), None]);
     }
 
     #[test]

@@ -1,14 +1,13 @@
 //! `quota`: shows or changes the limits of a directory.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{ArgGroup, Args};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::QuotaReport;
 use dfs_client::{ClientError, ErrorKind, FileName, Tree};
 use dfs_core::refusal::Refusal;
@@ -110,7 +109,8 @@ fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
         ClientError::NotFound { .. } => path.not_found().hint("`dfs-cli mkdir` creates a directory"),
         ClientError::Refused(Refusal::NotDirectory) => {
-            Failure::new(Exit::Refused, format_args!("{path} is a file")).hint("only a directory can have a quota")
+            Failure::new(FailureKind::Refused, format_args!("{path} is a file"))
+                .hint("only a directory can have a quota")
         }
         error => error.into(),
     }

@@ -1,14 +1,13 @@
 //! `replication`: shows or changes the number of copies of a file or directory.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::directory_name;
 use crate::command::remote_path::{RemotePath, remote_path};
 use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use crate::view::table::{count, counted};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{AppliedReplication, Client, ClientError, FileName, KeptCopies};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::refusal::Refusal;
@@ -132,7 +131,7 @@ fn report(applied: &AppliedReplication) -> Result<(), Failure> {
             }
         };
         if is_lasting && failure.is_none() {
-            failure = Some(Failure::new(Exit::Refused, message).hint(hint));
+            failure = Some(Failure::new(FailureKind::Refused, message).hint(hint));
         } else if kind == KeeperKind::Upload {
             note(format_args!("{message}; {hint}"));
         } else {
@@ -153,6 +152,9 @@ pub async fn check_zones(client: &Client, copies: u64) -> Result<(), Failure> {
     if !(2..copies).contains(&zones) || copies > status.storage_nodes.into() {
         return Ok(());
     }
-    Err(Failure::new(Exit::Refused, format_args!("{copies} copies cannot be in different zones: there are {zones}"))
-        .hint("add a zone, or use --force; the failure of one zone then takes several copies of a chunk"))
+    Err(Failure::new(
+        FailureKind::Refused,
+        format_args!("{copies} copies cannot be in different zones: there are {zones}"),
+    )
+    .hint("add a zone, or use --force; the failure of one zone then takes several copies of a chunk"))
 }

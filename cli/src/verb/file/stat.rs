@@ -5,22 +5,21 @@
 pub mod directory;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::failure::Failure;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{NameArgs, RemotePath};
 use crate::command::runtime::run_with_client;
 use crate::view::json;
-use crate::view::moment::utc;
 use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::Args;
 use dfs_client::Client;
-use dfs_client::report::{FileReport, GroupReport, StatReport, chunk_count};
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::utc;
+use dfs_client::report::{FileReport, GroupReport, StatReport, chunk_count, words};
 use dfs_core::id::{BlobNumber, GroupIndex, NodeName};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::{Extent, FileInfo, FileType, GroupLocations, ListEntry};
-use rustix::fs::{major, minor};
+use dfs_core::wire::metadata::{Extent, FileInfo, GroupLocations, ListEntry};
 use std::collections::BTreeSet;
 
 const EXAMPLES: &str = "\
@@ -140,7 +139,7 @@ fn heading(file: &FileInfo) -> String {
     };
     labelled([
         ("name", file.name.to_string()),
-        ("type", type_text(file.attributes.file_type)),
+        ("type", words::type_text(file.attributes.file_type)),
         ("inode", file.inode.to_string()),
         ("revision", file.revision().to_string()),
         ("links", file.links.to_string()),
@@ -151,17 +150,6 @@ fn heading(file: &FileInfo) -> String {
         ("changed", format!("{} UTC", utc(file.changed))),
         ("mode", file.attributes.mode.map_or("-".to_owned(), |mode| mode.to_string())),
     ])
-}
-
-pub fn type_text(file_type: FileType) -> String {
-    match file_type {
-        FileType::Regular => "regular file".to_owned(),
-        FileType::Symlink => "symbolic link".to_owned(),
-        FileType::Fifo => "named pipe".to_owned(),
-        FileType::Socket => "socket".to_owned(),
-        FileType::CharacterDevice(device) => format!("character device {}, {}", major(device), minor(device)),
-        FileType::BlockDevice(device) => format!("block device {}, {}", major(device), minor(device)),
-    }
 }
 
 /// Formats a group (up to 16 consecutive chunks on the same storage nodes): one line for the group, and one for each
@@ -186,10 +174,12 @@ fn group_text(blob: &Blob, group: &GroupLocations) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::{file_info, value};
+    use crate::view::json::tests::value;
+    use dfs_client::sample::file_info;
     use dfs_core::checksum::Digest;
     use dfs_core::id::{BlobId, Epoch, NodeId};
     use dfs_core::mask::ChunkMask;
+    use dfs_core::wire::metadata::FileType;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
     use serde_json::json;
 

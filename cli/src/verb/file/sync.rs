@@ -19,12 +19,11 @@ mod transfer;
 pub use contents::relay;
 
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::location::Location;
 use crate::command::runtime::run_interruptible;
 use crate::local::part_file::Kept;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_transport::world::World;
 use exclusion::Pattern;
 use side::Side;
@@ -105,15 +104,15 @@ impl SyncArgs {
     pub fn run(self) -> Result<(), Failure> {
         let (source, target) = (Location::parse(&self.source)?, Location::parse(&self.target)?);
         if source.is_local() && target.is_local() {
-            return Err(Failure::new(Exit::Usage, "both directories are local")
+            return Err(Failure::new(FailureKind::Usage, "both directories are local")
                 .hint("write the one in the cluster as dfs:PATH, such as: dfs-cli sync photos dfs:photos"));
         }
         let kept = Kept::default();
         let synced = run_interruptible(async |world| {
             synchronise(&world, [&source, &target], &self.options, &self.cluster, &kept).await
         });
-        synced.map_err(|failure| match failure.exit {
-            Exit::Interrupted => failure.hint("run the same command again to resume"),
+        synced.map_err(|failure| match failure.kind {
+            FailureKind::Interrupted => failure.hint("run the same command again to resume"),
             _ => kept.explain(failure),
         })
     }

@@ -1,11 +1,10 @@
 //! `dfs-cli umount`: unmounts a cluster when everything is stored.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::lab::launcher::Process;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_mount::{MountPoint, MountStatus};
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -34,10 +33,10 @@ pub struct UmountArgs {
 impl UmountArgs {
     pub fn run(self) -> Result<(), Failure> {
         let shown = self.directory.display();
-        let missing = || Failure::new(Exit::NotFound, format_args!("no cluster is mounted on {shown}"));
+        let missing = || Failure::new(FailureKind::NotFound, format_args!("no cluster is mounted on {shown}"));
         let mount = MountPoint::find(&self.directory).ok_or_else(missing)?;
         let failed = |cause: std::io::Error| match cause.kind() {
-            ErrorKind::ResourceBusy => Failure::new(Exit::Refused, format_args!("programs still use {shown}"))
+            ErrorKind::ResourceBusy => Failure::new(FailureKind::Refused, format_args!("programs still use {shown}"))
                 .hint(format_args!("end them, or leave the directory; `fuser -vm {shown}` lists them")),
             _ => Failure::local_file("unmount", &self.directory, &cause),
         };

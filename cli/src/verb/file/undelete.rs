@@ -2,17 +2,16 @@
 
 use super::purge::for_each_deleted;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::many_files::{check_complete, failure_notes};
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::{RemotePath, Selection, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{parse_span, span};
 use dfs_client::{Client, ClientError, EarlierOperation, NameBytes, Replace, Restoration, RestoreScope};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -88,7 +87,7 @@ impl UndeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
         if self.to.is_some() && paths.len() > 1 {
-            return Err(Failure::new(Exit::Usage, "--to takes one file").hint("restore them one by one"));
+            return Err(Failure::new(FailureKind::Usage, "--to takes one file").hint("restore them one by one"));
         }
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
@@ -106,7 +105,9 @@ impl UndeleteArgs {
                 self.restore_name(client, name).await
             }
             _ if self.recursive => self.restore_all(client, &path.prefix()).await,
-            _ => Err(Failure::new(Exit::Usage, format_args!("{path} is a directory")).hint("restore it with -r")),
+            _ => {
+                Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r"))
+            }
         }
     }
 
@@ -175,7 +176,7 @@ impl UndeleteArgs {
 /// Returns the name under which `id` is restored without `--to`. Fails for an inode that still has a name.
 fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
     if matches!(id, FileTarget::Inode(_)) && file.links > 0 {
-        return Err(Failure::new(Exit::AlreadyExists, format_args!("{id} already exists as {}", file.name))
+        return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{id} already exists as {}", file.name))
             .hint("restore one of its removed names, or give it another name with --to"));
     }
     Ok(file.name)
@@ -207,10 +208,14 @@ fn earlier_operations(earlier: &[EarlierOperation]) -> Option<String> {
 fn explain(error: ClientError) -> Failure {
     let is_conflict = matches!(error, ClientError::Refused(Refusal::NameConflict));
     let failure = Failure::from(error);
-    let hint = match failure.exit {
+    let hint = match failure.kind {
         _ if is_conflict => "restore it under another name with --to",
-        Exit::NotFound => "see `dfs-cli list --deleted` for the files that can be restored; use -r for a directory",
-        Exit::AlreadyExists => "restore it under another name with --to, or replace the existing file with --overwrite",
+        FailureKind::NotFound => {
+            "see `dfs-cli list --deleted` for the files that can be restored; use -r for a directory"
+        }
+        FailureKind::AlreadyExists => {
+            "restore it under another name with --to, or replace the existing file with --overwrite"
+        }
         _ => return failure,
     };
     failure.hint(hint)
@@ -232,17 +237,17 @@ fn summary(prefix: &NameBytes, restoration: Restoration) -> Result<String, Failu
     }
     if blocked > 0 {
         return Err(
-            Failure::new(Exit::AlreadyExists, restored).hint("restore single files under other names with --to")
+            Failure::new(FailureKind::AlreadyExists, restored).hint("restore single files under other names with --to")
         );
     }
     let which = if earlier.is_empty() { "no deleted file" } else { "no file that was deleted in this time" };
-    Err(Failure::new(Exit::NotFound, format_args!("{which} has a name that begins with {prefix:?}")))
+    Err(Failure::new(FailureKind::NotFound, format_args!("{which} has a name that begins with {prefix:?}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::file_info;
+    use dfs_client::sample::file_info;
     use dfs_core::id::InodeId;
 
     #[test]
@@ -271,7 +276,10 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!((lines[2], lines.len()), ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2));
         let too_recent = summary(&"a/".into(), Restoration { earlier: many, ..Restoration::default() }).unwrap_err();
-        assert!(too_recent.exit == Exit::NotFound && too_recent.message.contains("in this time"), "{too_recent}");
+        assert!(
+            too_recent.kind == FailureKind::NotFound && too_recent.message.contains("in this time"),
+            "{too_recent}"
+        );
     }
 
     #[test]
@@ -283,9 +291,9 @@ mod tests {
         let some_blocked = summary(&"a/".into(), Restoration { blocked: 3, ..done() }).unwrap();
         assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
         let all_blocked = summary(&"a/".into(), Restoration { blocked: 1, ..Restoration::default() }).unwrap_err();
-        assert_eq!(all_blocked.exit, Exit::AlreadyExists);
-        assert_eq!(summary(&"a/".into(), Restoration { failed: 1, ..done() }).unwrap_err().exit, Exit::Failure);
-        assert_eq!(summary(&"a/".into(), Restoration::default()).unwrap_err().exit, Exit::NotFound);
+        assert_eq!(all_blocked.kind, FailureKind::AlreadyExists);
+        assert_eq!(summary(&"a/".into(), Restoration { failed: 1, ..done() }).unwrap_err().kind, FailureKind::Other);
+        assert_eq!(summary(&"a/".into(), Restoration::default()).unwrap_err().kind, FailureKind::NotFound);
         let failure = summary(&"a/".into(), Restoration { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
         assert!(failure.message.starts_with("restored 2 files (2 KiB), then stopped: "), "{failure}");
     }

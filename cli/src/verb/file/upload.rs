@@ -4,19 +4,19 @@ mod target;
 pub mod tree;
 
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::{Failure, plain};
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::runtime;
-use crate::local::local_file::{Links, to_read};
 use crate::local::standard_stream::standard_input;
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
 use clap::Args;
-use dfs_client::{Client, ClientError, FileSource, PipeSource, Replace, Resume, Source, UploadRequest};
-use dfs_client::{PARALLEL_DEFAULT, PARALLEL_MAX};
+use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::local_file::{Links, to_read};
+use dfs_client::{
+    Client, ClientError, FileSource, PARALLEL_DEFAULT, PARALLEL_MAX, PipeSource, Replace, Resume, Source, UploadRequest,
+};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
@@ -129,8 +129,8 @@ impl UploadArgs {
                 for_each(&operands.plan(client).await?, async |upload| self.upload(world, client, upload).await).await
             },
         );
-        outcome.map_err(|failure| match failure.exit {
-            Exit::Interrupted if !operands.reads_input() => failure.hint(self.retry_hint()),
+        outcome.map_err(|failure| match failure.kind {
+            FailureKind::Interrupted if !operands.reads_input() => failure.hint(self.retry_hint()),
             _ => failure,
         })
     }
@@ -196,7 +196,7 @@ impl UploadArgs {
             let mut source = open_input(world)?;
             if self.overwrite && !self.allow_empty && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
                 let message = format!("standard input is empty; {name} is not replaced");
-                return Err(Failure::new(Exit::LocalFile, message).hint(
+                return Err(Failure::new(FailureKind::LocalFile, message).hint(
                     "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
                      --allow-empty",
                 ));
@@ -244,7 +244,7 @@ pub fn open_input(world: &World) -> Result<PipeSource<std::io::Stdin>, Failure> 
 }
 
 fn input_failure(cause: &std::io::Error) -> Failure {
-    Failure::new(Exit::LocalFile, format_args!("cannot read standard input: {}", plain(cause)))
+    Failure::new(FailureKind::LocalFile, format_args!("cannot read standard input: {}", plain(cause)))
 }
 
 /// A local file, and the request to upload it.
@@ -287,7 +287,7 @@ async fn find_same(world: &World, client: &Client, local: &LocalFile<'_>) -> Res
 }
 
 fn stopped() -> Failure {
-    Failure::new(Exit::Failure, "the upload was stopped")
+    Failure::new(FailureKind::Other, "the upload was stopped")
 }
 
 fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> UploadRequest<'a> {
@@ -299,7 +299,7 @@ pub fn explain(error: ClientError, name: &FileName) -> Failure {
     match error {
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!("cannot create {name}: it is a directory, or it is below a file");
-            Failure::new(Exit::AlreadyExists, message).hint("choose another name")
+            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         other => other.into(),
     }
@@ -310,11 +310,11 @@ pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
     match path.metadata() {
         Err(cause) => Err(Failure::local_file("read", path, &cause)),
         Ok(metadata) if metadata.is_dir() => {
-            Err(Failure::new(Exit::LocalFile, format_args!("{} is a directory", path.display()))
+            Err(Failure::new(FailureKind::LocalFile, format_args!("{} is a directory", path.display()))
                 .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"))
         }
         Ok(metadata) if !metadata.is_file() => {
-            Err(Failure::new(Exit::LocalFile, format_args!("{} is not a regular file", path.display()))
+            Err(Failure::new(FailureKind::LocalFile, format_args!("{} is not a regular file", path.display()))
                 .hint("pipe its contents into dfs-cli put - NAME"))
         }
         Ok(_) => {
@@ -336,7 +336,7 @@ mod tests {
         assert_eq!(base_name(Path::new(OsStr::from_bytes(b"a/\xff\n"))).unwrap().as_bytes(), b"\xff\n");
         for path in [OsStr::new("/"), OsStr::new("..")] {
             let failure = base_name(Path::new(path)).unwrap_err();
-            assert_eq!(failure.exit, Exit::Usage);
+            assert_eq!(failure.kind, FailureKind::Usage);
             assert!(failure.hint.unwrap().contains("--name"));
         }
     }
@@ -366,7 +366,7 @@ mod tests {
         let world = World::production("test");
         let directory = tempfile::tempdir().unwrap();
         let refused = async |path: &Path| open(&world, path).await.unwrap_err();
-        assert_eq!(refused(&directory.path().join("none")).await.exit, Exit::LocalFile);
+        assert_eq!(refused(&directory.path().join("none")).await.kind, FailureKind::LocalFile);
         assert!(refused(directory.path()).await.hint.unwrap().contains("tar"));
         assert!(refused(Path::new("/dev/null")).await.hint.unwrap().contains("put -"));
     }

@@ -2,17 +2,16 @@
 
 use super::download::tree_size;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::remote_path::{RemotePath, Selection, remote_path};
 use crate::command::runtime::run_with_client;
-use crate::view::moment::span;
 use crate::view::output::show;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::{Table, count, counted};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::VerifyReport;
+use dfs_client::report::moment::span;
 use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Verification, VerificationReport};
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
@@ -77,12 +76,14 @@ impl VerifyArgs {
         let report = results.report();
         let has_results = report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
         if let Some(prefix) = self.target.prefix.filter(|_| outcome.is_ok() && !has_results) {
-            return Err(Failure::new(Exit::NotFound, format_args!("no file name begins with {prefix:?}")));
+            return Err(Failure::new(FailureKind::NotFound, format_args!("no file name begins with {prefix:?}")));
         }
         let error = outcome.as_ref().err();
         let mut printed = Ok(());
         // The results so far are shown after an interruption too.
-        if (self.json || !self.quiet) && (has_results || error.is_none_or(|error| error.exit == Exit::Interrupted)) {
+        if (self.json || !self.quiet)
+            && (has_results || error.is_none_or(|error| error.kind == FailureKind::Interrupted))
+        {
             let json = || VerifyReport::new(&report, error.map(|failure| failure.message.as_str()));
             printed = show(self.json, json, || report_text(&report, began.elapsed()));
         }
@@ -94,7 +95,7 @@ impl VerifyArgs {
         let selection = match &self.target {
             Target { path: Some(path), .. } => match path.select(client).await {
                 // A key that is deleted can still have older versions.
-                Err(missing) if missing.exit == Exit::NotFound => kept_at(client, path).await?.ok_or(missing)?,
+                Err(missing) if missing.kind == FailureKind::NotFound => kept_at(client, path).await?.ok_or(missing)?,
                 selection => selection?,
             },
             Target { name: Some(name), .. } => Selection::File(name.clone()),
@@ -155,16 +156,18 @@ fn verdict(report: &VerificationReport) -> Result<(), Failure> {
         let message = format!("{} no intact copy{first}", count(lost, "chunk has", "chunks have"));
         let hint =
             "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
-        return Err(Failure::new(Exit::Integrity, message).hint(hint));
+        return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
     }
     if bad > 0 {
         let message = format!("{} damaged or missing", count(bad, "copy is", "copies are"));
         let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
-        return Err(Failure::new(Exit::Integrity, message).hint(hint));
+        return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
     }
     if unchecked > 0 {
         let message = format!("{} not checked", count(unchecked, "copy was", "copies were"));
-        return Err(Failure::new(Exit::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes"));
+        return Err(
+            Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli nodes` for the state of the nodes")
+        );
     }
     Ok(())
 }
@@ -234,13 +237,13 @@ mod tests {
     #[test]
     fn the_exit_code_says_whether_all_copies_are_intact() {
         let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
-        let outcome = |copies, lost| verdict(&report(copies, lost)).map_err(|failure| (failure.exit, failure.message));
+        let outcome = |copies, lost| verdict(&report(copies, lost)).map_err(|failure| (failure.kind, failure.message));
         assert_eq!(outcome(intact, 0), Ok(()));
         let unchecked = CopyCounts { unchecked: 1, ..intact };
-        assert_eq!(outcome(unchecked, 0), Err((Exit::Unavailable, "1 copy was not checked".to_owned())));
+        assert_eq!(outcome(unchecked, 0), Err((FailureKind::Unavailable, "1 copy was not checked".to_owned())));
         let damaged = CopyCounts { damaged: 1, missing: 1, ..unchecked };
-        assert_eq!(outcome(damaged, 0), Err((Exit::Integrity, "2 copies are damaged or missing".to_owned())));
-        assert_eq!(outcome(intact, 1), Err((Exit::Integrity, "1 chunk has no intact copy".to_owned())));
+        assert_eq!(outcome(damaged, 0), Err((FailureKind::Integrity, "2 copies are damaged or missing".to_owned())));
+        assert_eq!(outcome(intact, 1), Err((FailureKind::Integrity, "1 chunk has no intact copy".to_owned())));
     }
 
     #[test]

@@ -4,19 +4,18 @@ mod replace;
 
 use super::retirement::retire;
 use super::serve;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::NamedPath;
-use crate::machine::enrolment::{self, CheckArgs, Enrolment};
+use crate::machine::enrolment::{CheckArgs, Enrolment};
 use crate::machine::file::{MachineFile, MachineNode};
-use crate::machine::probe::{self, DiskCondition};
-use crate::machine::{network, original};
-use crate::verb::admin::nodes;
+use crate::machine::probe::DiskCondition;
+use crate::machine::{enrolment, network, original, probe};
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::words;
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::unit::ByteCount;
@@ -155,7 +154,7 @@ impl DiskChoice {
             }
         };
         found.ok_or_else(|| {
-            Failure::new(Exit::NotFound, format_args!("{given} is no disk of this machine"))
+            Failure::new(FailureKind::NotFound, format_args!("{given} is no disk of this machine"))
                 .hint("see `dfs-cli disks list`")
         })
     }
@@ -200,8 +199,8 @@ fn describe(
         known.and_then(|known| known.storage.iter().find(|info| role == Role::Storage && info.address.node == id));
     let member =
         known.and_then(|known| known.metadata.iter().find(|info| role == Role::Metadata && info.address.node == id));
-    let member = member.map(|info| if info.responds() { nodes::role(info) } else { "silent" }.to_owned());
-    let state = storage.map(nodes::state).or(member).unwrap_or_else(|| "not in the cluster".to_owned());
+    let member = member.map(|info| if info.responds() { words::member_role(info) } else { "silent" }.to_owned());
+    let state = storage.map(words::storage_state).or(member).unwrap_or_else(|| "not in the cluster".to_owned());
     let load = storage.and_then(|info| info.load);
     DiskReport {
         node: node.name.to_string(),
@@ -252,7 +251,7 @@ async fn remove(
     node: &MachineNode,
 ) -> Result<(), Failure> {
     if node.name.role != Role::Storage {
-        return Err(Failure::new(Exit::Usage, format_args!("{} is no storage node", node.name))
+        return Err(Failure::new(FailureKind::Usage, format_args!("{} is no storage node", node.name))
             .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;

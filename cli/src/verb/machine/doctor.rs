@@ -7,8 +7,6 @@ mod nodes;
 mod system;
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::machine::directory::MachineArgs;
 use crate::machine::probe;
@@ -16,6 +14,7 @@ use crate::view::output::{print, print_lines};
 use crate::view::table::count;
 use crate::view::terminal::{Stream, Tone};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -140,7 +139,7 @@ impl DoctorArgs {
         match findings.iter().filter(|finding| finding.result == CheckResult::Problem).count() {
             0 => Ok(()),
             problems => Err(Failure::new(
-                Exit::Failure,
+                FailureKind::Other,
                 format_args!("found {}", count(problems as u64, "problem", "problems")),
             )),
         }

@@ -3,22 +3,21 @@
 //! It runs the first metadata node for a moment, gives it an issuer, and joins this machine like any other. The file `initialising` exists
 //! meanwhile. It keeps the service from starting, so a repeated `init` can discard what an interrupted one has left.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::node_environment::with_node;
-use crate::command::own_client_file::{self, OwnFileArgs};
-use crate::command::runtime;
-use crate::local::local_file;
+use crate::command::own_client_file::OwnFileArgs;
+use crate::command::{own_client_file, runtime};
 use crate::machine::directory::{HOST, INITIALISING, MachineArgs, MachineDirectory};
 use crate::machine::disk::{DiskArgs, NamedPath};
-use crate::machine::enrolment::{self, Enrolment, HostArgs};
+use crate::machine::enrolment;
+use crate::machine::enrolment::{Enrolment, HostArgs};
 use crate::machine::file::{MachineFile, MachineNode};
 use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::access::principal_name;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::{ClientSettings, Identity};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{ClientSettings, Identity, local_file};
 use dfs_core::id::{ClusterId, NodeId, NodeName, Role};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::wire::metadata::InvitedRole;
@@ -74,9 +73,8 @@ impl InitArgs {
         let interrupted = std::fs::read(directory.path(INITIALISING)).ok();
         if interrupted.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
             let message = format!("{} belongs to a cluster already", directory.root().display());
-            return Err(
-                Failure::new(Exit::AlreadyExists, message).hint("see `dfs-cli disks list`; `dfs-cli leave` ends that")
-            );
+            return Err(Failure::new(FailureKind::AlreadyExists, message)
+                .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
         }
         let (root, client_file) = directory.privileges.as_caller(|| self.check_files(world, interrupted.as_deref()))?;
         let mut enrolment = Enrolment::new(directory, self.host.describe(ClusterId(0), Vec::new(), None).await?);
@@ -113,7 +111,7 @@ impl InitArgs {
             Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
             Ok(_) => {
                 return Err(Failure::new(
-                    Exit::AlreadyExists,
+                    FailureKind::AlreadyExists,
                     format_args!("{} already exists", self.recovery_key.display()),
                 )
                 .hint("it may be the key of another cluster; choose another file with --recovery-key"));
@@ -159,14 +157,14 @@ impl InitArgs {
         with_node(NodeSettings { may_be_empty: true, ..settings }, async |node| {
             let cluster =
                 InitialiseCluster { members: [(FIRST.id, address)].into(), settings: ClusterSettings::default() };
-            node.initialise(cluster).await.map_err(|error| Failure::new(Exit::Failure, error))?;
+            node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
             let admin = root.admin(world, &self.admin, key, vec![address.into()])?;
             admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
                 Failure::from(error).hint(format_args!(
                     "check that this machine can reach itself at {address}, or give another --address"
                 ))
             })?;
-            admin.joining().renew().await.map_err(|error| Failure::new(Exit::Failure, error))?;
+            admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
             let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
             let joiner = invitation.client(world, ClientSettings::default())?;
             let file = enrolment.complete(world, &joiner).await?;

@@ -1,14 +1,13 @@
 //! `invite`: makes, lists and revokes invitations.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
-use crate::view::moment::{parse_span, span, utc};
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::{Table, count};
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{parse_span, span, utc};
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, FileName};
 use dfs_core::id::Role;
@@ -242,10 +241,10 @@ async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
     let mut invitations = client.joining().invitations().await?;
     invitations.retain(|invitation| !id.is_empty() && invitation.key.to_string().starts_with(&id));
     let [InvitationInfo { key, role, used, .. }] = &invitations[..] else {
-        let (exit, found) =
-            if invitations.is_empty() { (Exit::NotFound, "no") } else { (Exit::Usage, "more than one") };
+        let (kind, found) =
+            if invitations.is_empty() { (FailureKind::NotFound, "no") } else { (FailureKind::Usage, "more than one") };
         return Err(
-            Failure::new(exit, format_args!("{found} invitation has such an id")).hint("see `dfs-cli invite list`")
+            Failure::new(kind, format_args!("{found} invitation has such an id")).hint("see `dfs-cli invite list`")
         );
     };
     client.joining().revoke_invitation(*key).await?;

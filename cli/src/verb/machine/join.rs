@@ -1,19 +1,17 @@
 //! `join`: joins a cluster with an invitation, as a machine or as a user.
 
-use crate::command::client_failure::{NEW_INVITATION, SET_CLOCK};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::command::own_client_file::{self, OwnFileArgs};
-use crate::command::runtime;
-use crate::local::local_file;
+use crate::command::own_client_file::OwnFileArgs;
+use crate::command::{own_client_file, runtime};
 use crate::machine::directory::{MachineArgs, MachineDirectory, read_key};
 use crate::machine::disk::NamedPath;
-use crate::machine::enrolment::{self, CheckArgs, Enrolment, HostArgs};
-use crate::view::moment::utc;
+use crate::machine::enrolment;
+use crate::machine::enrolment::{CheckArgs, Enrolment, HostArgs};
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
-use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation};
+use dfs_client::failure::{Failure, FailureKind, NEW_INVITATION, SET_CLOCK};
+use dfs_client::report::moment::utc;
+use dfs_client::{Client, ClientError, ClientSettings, Identity, Invitation, local_file};
 use dfs_core::id::Role;
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
 use dfs_core::refusal::Refusal;
@@ -90,9 +88,8 @@ impl JoinArgs {
 
     fn read_invitation(&self) -> Result<Invitation, Failure> {
         if self.data.iter().any(|named| named.path().to_str().is_some_and(|text| text.parse::<Invitation>().is_ok())) {
-            return Err(
-                Failure::new(Exit::Usage, "the invitation is among the directories").hint("put it before --data")
-            );
+            return Err(Failure::new(FailureKind::Usage, "the invitation is among the directories")
+                .hint("put it before --data"));
         }
         let mut text = self.invitation.clone();
         if text == "-" {
@@ -107,7 +104,7 @@ impl JoinArgs {
             read.map_err(|cause| Failure::local_file("read", Path::new("standard input"), &cause))?;
         }
         text.parse().map_err(|error| {
-            Failure::new(Exit::Usage, error).hint("copy the whole line that `dfs-cli invite` has printed")
+            Failure::new(FailureKind::Usage, error).hint("copy the whole line that `dfs-cli invite` has printed")
         })
     }
 
@@ -130,7 +127,8 @@ impl JoinArgs {
             }
             _ => return Ok(()),
         };
-        Err(Failure::new(Exit::Usage, format_args!("this invitation is for {role}, which means {cause}")).hint(fix))
+        Err(Failure::new(FailureKind::Usage, format_args!("this invitation is for {role}, which means {cause}"))
+            .hint(fix))
     }
 
     async fn join_machine(
@@ -146,9 +144,8 @@ impl JoinArgs {
             if file.cluster != invitation.cluster {
                 let message =
                     format!("this invitation is for another cluster than {}, which this machine is in", file.cluster);
-                return Err(
-                    Failure::new(Exit::AlreadyExists, message).hint("run `dfs-cli leave` first, or use another --dir")
-                );
+                return Err(Failure::new(FailureKind::AlreadyExists, message)
+                    .hint("run `dfs-cli leave` first, or use another --dir"));
             }
             self.host.check_same(file)?;
             if self.plan(Enrolment::new(directory, file.clone()), &invitation.role, directory)?.is_empty() {
@@ -164,7 +161,7 @@ impl JoinArgs {
         };
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
         if !is_new && has_metadata && invitation.role == InvitedRole::Metadata {
-            return Err(Failure::new(Exit::AlreadyExists, "this machine has a metadata node already")
+            return Err(Failure::new(FailureKind::AlreadyExists, "this machine has a metadata node already")
                 .hint("add disks with `dfs-cli disks add`"));
         }
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
@@ -244,11 +241,14 @@ impl GatewayArgs {
     fn settings(&self, directory: &MachineDirectory) -> Result<(u16, toml::Table), Failure> {
         let listen = self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"));
         if !listen.ip().is_loopback() && self.tls_certificate.is_none() && !self.allow_http {
-            return Err(Failure::new(Exit::Usage, format_args!("the gateway would serve {listen} without encryption"))
-                .hint("give it --tls-certificate and --tls-key, or accept that with --allow-http"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("the gateway would serve {listen} without encryption"),
+            )
+            .hint("give it --tls-certificate and --tls-key, or accept that with --allow-http"));
         }
         std::net::TcpListener::bind(listen).map_err(|cause| {
-            Failure::new(Exit::Failure, format_args!("cannot listen on {listen}: {cause}"))
+            Failure::new(FailureKind::Other, format_args!("cannot listen on {listen}: {cause}"))
                 .hint("choose another --s3-listen")
         })?;
         let mut table = toml::Table::from_iter([("listen".to_owned(), listen.to_string().into())]);
@@ -297,14 +297,14 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
             utc(now),
             utc(invitation.created)
         );
-        return Err(Failure::new(Exit::Refused, message).hint(SET_CLOCK));
+        return Err(Failure::new(FailureKind::Refused, message).hint(SET_CLOCK));
     } else if invitation.expires <= now {
         let message = format!(
             "the invitation expired at {} UTC, and the clock of this machine shows {}",
             utc(invitation.expires),
             utc(now)
         );
-        return Err(Failure::new(Exit::Denied, message)
+        return Err(Failure::new(FailureKind::Denied, message)
             .hint(format_args!("set the clock if it is wrong; otherwise {NEW_INVITATION}")));
     }
     let client = invitation.client(world, ClientSettings::default())?;
@@ -316,31 +316,33 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
         return Err(error.into());
     };
     let addresses = invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let (exit, message, hint) = match reason {
+    let (kind, message, hint) = match reason {
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
-            (Exit::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
+            (FailureKind::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
         }
         UnreachableReason::OwnCertificate(CertificateFault::Superseded) => {
-            (Exit::Denied, "the invitation was made before `certs rotate`".to_owned(), NEW_INVITATION)
+            (FailureKind::Denied, "the invitation was made before `certs rotate`".to_owned(), NEW_INVITATION)
         }
         UnreachableReason::PeerCertificate(CertificateFault::UnknownAuthority)
-        | UnreachableReason::Hello(Refusal::WrongCluster) => {
-            (Exit::Refused, format!("the invitation is of another cluster than the one at {addresses}"), NEW_INVITATION)
-        }
+        | UnreachableReason::Hello(Refusal::WrongCluster) => (
+            FailureKind::Refused,
+            format!("the invitation is of another cluster than the one at {addresses}"),
+            NEW_INVITATION,
+        ),
         UnreachableReason::UnknownHost => {
-            (Exit::Unavailable, format!("cannot resolve {addresses}"), "check the name servers of this machine")
+            (FailureKind::Unavailable, format!("cannot resolve {addresses}"), "check the name servers of this machine")
         }
         UnreachableReason::Hello(Refusal::UnsupportedVersion) => (
-            Exit::Refused,
+            FailureKind::Refused,
             "this build is too old or too new for the cluster".to_owned(),
             "install the release that `dfs-cli nodes` shows there",
         ),
         UnreachableReason::Silent => (
-            Exit::Unavailable,
+            FailureKind::Unavailable,
             format!("no response from {addresses}"),
             "check that the service runs there, and that its firewall lets UDP in",
         ),
         _ => return Err(error.into()),
     };
-    Err(Failure::new(exit, message).hint(hint))
+    Err(Failure::new(kind, message).hint(hint))
 }

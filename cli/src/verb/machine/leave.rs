@@ -3,14 +3,13 @@
 use super::retirement::retire;
 use super::serve;
 use crate::command::confirmation::{check_can_confirm, confirmed};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_interruptible;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::file::MachineFile;
 use crate::machine::original;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
@@ -46,7 +45,7 @@ impl LeaveArgs {
             let action = if self.force { "delete the keys of" } else { "move all data off" };
             if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
             {
-                return Err(Failure::new(Exit::Failure, "this machine stays in the cluster"));
+                return Err(Failure::new(FailureKind::Other, "this machine stays in the cluster"));
             }
             let (_locks, file) = if self.force {
                 directory.lock_and_read(&file).await.map(|(lock, file)| (vec![lock], file))?
@@ -107,7 +106,7 @@ async fn check(client: &Client, file: &MachineFile) -> Result<Option<NodeName>, 
     let known = client.admin().nodes().await.map_err(|error| match error {
         // The host may be removed, or only its key may be revoked while its nodes still have data.
         ClientError::Refused(Refusal::Revoked) => {
-            Failure::new(Exit::Denied, "the key of this machine was revoked, so it cannot check that its data has moved").hint(
+            Failure::new(FailureKind::Denied, "the key of this machine was revoked, so it cannot check that its data has moved").hint(
                 format_args!("add --force when `dfs-cli nodes` no longer lists it; an administrator can use `drain` and `nodes remove` with --host {}", file.name))
         }
         error => error.into(),
@@ -141,10 +140,10 @@ async fn remove_host(client: &Client, file: &MachineFile, member: Option<NodeNam
 fn check_majority(own: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
     let voters = || members.iter().filter(|member| member.address.node != own.id && member.votes);
     if members.len() == 1 {
-        Err(Failure::new(Exit::Refused, format_args!("{own} is the only metadata node"))
+        Err(Failure::new(FailureKind::Refused, format_args!("{own} is the only metadata node"))
             .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"))
     } else if voters().filter(|member| member.responds()).count() <= voters().count() / 2 {
-        Err(Failure::new(Exit::Refused, format_args!("the metadata nodes would have no majority without {own}"))
+        Err(Failure::new(FailureKind::Refused, format_args!("the metadata nodes would have no majority without {own}"))
             .hint("start the others first; nothing was changed"))
     } else {
         Ok(())

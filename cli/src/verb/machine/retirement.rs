@@ -2,13 +2,12 @@
 //!
 //! The cluster can bar only a node that has registered. Any other one could still register and get data, so its lock keeps it from starting.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::blocking;
 use crate::machine::directory::MachineDirectory;
 use crate::machine::file::MachineNode;
 use crate::machine::label;
 use crate::verb::admin::nodes::mode;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
@@ -74,7 +73,7 @@ pub async fn retire(
         match mode::follow_drain(client, *node).await {
             Ok(()) => drained.push(*node),
             // Another command has removed it.
-            Err(failure) if failure.exit == Exit::NotFound => {}
+            Err(failure) if failure.kind == FailureKind::NotFound => {}
             Err(failure) => return Err(failure),
         }
     }
@@ -107,7 +106,7 @@ async fn drain_or_lock(directory: &MachineDirectory, client: &Client, node: Node
 /// Returns the error for a locked node that has not registered in time.
 pub fn registration_timeout(node: NodeName) -> Failure {
     Failure::new(
-        Exit::Unavailable,
+        FailureKind::Unavailable,
         format_args!("{node} has not registered, but it runs or another command removes it"),
     )
     .hint("see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run this again")
@@ -121,7 +120,7 @@ pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &Ma
         return Ok(());
     }
     Err(Failure::new(
-        Exit::Refused,
+        FailureKind::Refused,
         format_args!("the cluster does not know {}, but its disk may have chunks", node.name),
     )
     .hint("start the service, and run this again when the node is alive; to give the chunks up, unmount the disk"))

@@ -6,8 +6,6 @@
 mod child;
 mod notifier;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
@@ -18,6 +16,7 @@ use crate::view::output::note;
 use child::Children;
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::backoff::Backoff;
 use dfs_core::id::Role;
 use dfs_core::wire::NodeAddress;
@@ -61,8 +60,9 @@ impl ServeArgs {
         }
         runtime::run(async |world| {
             let lock = directory.service_lock().try_acquire().await?;
-            let _lock = lock
-                .ok_or_else(|| Failure::new(Exit::AlreadyExists, "the service of this machine is running already"))?;
+            let _lock = lock.ok_or_else(|| {
+                Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already")
+            })?;
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = world.scope.spawn(repeats.report()).owned();
             serve(&world, &directory, file).await
@@ -83,7 +83,7 @@ async fn serve(world: &World, directory: &MachineDirectory, file: MachineFile) -
                 Ok(Some(new)) if new.is_same_host(&file) => children.follow(&new.nodes),
                 // systemd restarts a service that fails.
                 Ok(Some(_)) => {
-                    return Err(Failure::new(Exit::Failure, "this machine has left its cluster and joined again")
+                    return Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
                         .hint("start the service again"));
                 }
                 Ok(None) => {

@@ -6,16 +6,17 @@ mod recovery;
 mod revoke;
 
 use crate::command::connect::ClusterChoice;
-use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::lab::launcher::Shape;
-use crate::local::certificate::{self, CertificateDirectory};
+use crate::local::certificate;
+use crate::local::certificate::CertificateDirectory;
 use crate::local::client_file::authority_directory;
-use crate::view::moment::{span, utc};
 use crate::view::output::print;
 use crate::view::table::labelled;
 use clap::{Args, Subcommand};
 use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::{span, utc};
 use dfs_core::id::Role;
 use dfs_core::time::WallTime;
 use dfs_transport::authority::CertificateSummary;
@@ -157,7 +158,7 @@ fn owner(certificate: &CertificateSummary) -> String {
 }
 
 fn state(certificate: &CertificateSummary, now: WallTime) -> String {
-    match certificate::remaining(certificate.not_after, now) {
+    match dfs_client::report::moment::remaining(certificate.not_after, now) {
         _ if now < certificate.not_before => "not valid yet".to_owned(),
         left if left.is_zero() => "expired".to_owned(),
         left => format!("{} left", span(left)),

@@ -7,14 +7,13 @@ mod members;
 mod service_disk;
 mod watchdog;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::view::logging;
 use clap::Args;
 use daemon::Initialisation;
 pub use daemon::STOP_TIMEOUT;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_nodes::InitialiseCluster;
@@ -83,7 +82,7 @@ impl NodeArgs {
         settings.may_be_empty = self.join || self.init;
         let initialisation = match &self.members {
             Some(_) if self.role != Role::Metadata => {
-                return Err(Failure::new(Exit::Usage, "only a metadata node can initialise a cluster"));
+                return Err(Failure::new(FailureKind::Usage, "only a metadata node can initialise a cluster"));
             }
             Some(members) => {
                 members.check(&settings)?;
@@ -126,7 +125,7 @@ impl NodeArgs {
         let file = directory.read()?;
         let node = file.nodes_of(self.role).find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
         directory.settings(
-            (&file, node.ok_or_else(|| Failure::new(Exit::NotFound, "this machine has no such node"))?),
+            (&file, node.ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?),
             parse,
         )
     }
@@ -134,7 +133,7 @@ impl NodeArgs {
     fn run_gateway(self) -> Result<(), Failure> {
         if self.join || self.init || self.fault_file.is_some() {
             return Err(
-                Failure::new(Exit::Usage, "a gateway has no data directory").hint("leave out --join and --init")
+                Failure::new(FailureKind::Usage, "a gateway has no data directory").hint("leave out --join and --init")
             );
         }
         let machine = self.machine()?;
@@ -149,7 +148,7 @@ impl NodeArgs {
 
     fn cluster_settings(&self) -> Result<ClusterSettings, Failure> {
         let settings = ClusterSettings::default().changed(&self.changes);
-        settings.map_err(|error| Failure::new(Exit::Usage, error).hint(error.fix()))
+        settings.map_err(|error| Failure::new(FailureKind::Usage, error).hint(error.fix()))
     }
 }
 
@@ -176,7 +175,7 @@ fn load<T>(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .collect();
     let sources = Sources { file, environment, flags };
-    parse(&sources).map_err(|error| Failure::new(Exit::Usage, error))
+    parse(&sources).map_err(|error| Failure::new(FailureKind::Usage, error))
 }
 
 #[cfg(test)]
@@ -222,7 +221,7 @@ mod tests {
         assert_eq!(settings(&[]).unwrap(), ClusterSettings::default());
         assert_eq!(settings(&["--set", "replication=1"]).unwrap().replication, 1);
         let failure = settings(&["--set", "suspect_after_ms=100ms"]).unwrap_err();
-        assert_eq!(failure.exit, Exit::Usage);
+        assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains("suspect_after_ms"), "{failure}");
     }
 }

@@ -1,15 +1,14 @@
 //! `s3 bucket`: creates, adopts, lists and removes buckets.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::verb::access::principal_name;
-use crate::view::moment::utc;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_core::wire::metadata::{BucketAcl, BucketInfo, BucketName, CreateBucket, Versioning};
 use schemars::JsonSchema;
@@ -180,7 +179,7 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
     let bucket = client.buckets().find(name).await?.info;
     if keeps_files && bucket.versioning != Versioning::Off {
         return Err(Failure::new(
-            Exit::Refused,
+            FailureKind::Refused,
             format_args!("{name} has had versioning, so it cannot keep its files"),
         )
         .hint("copy them with `dfs-cli cp -r`, and delete all versions with an S3 client"));

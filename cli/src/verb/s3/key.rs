@@ -2,16 +2,15 @@
 
 use super::secret::read_secret;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::lab::cluster::DirectoryArgs;
 use crate::s3::{Credentials, Endpoint, REGION};
 use crate::verb::access::principal_name;
-use crate::view::moment::utc;
 use crate::view::output::{note, print, print_lines, show};
 use crate::view::table::Table;
 use clap::{Args, Subcommand};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, ClientError, World};
 use dfs_core::refusal::Refusal;
@@ -156,7 +155,7 @@ impl KeyArgs {
                 }
                 KeyVerb::Import { id, user, .. } => {
                     let secret = read_secret(world, Path::new("-")).await?.parse::<AccessSecret>();
-                    let secret = secret.map_err(|error| Failure::new(Exit::Usage, error))?;
+                    let secret = secret.map_err(|error| Failure::new(FailureKind::Usage, error))?;
                     client.access_keys().import(id.clone(), secret, Some(user)).await?;
                     note(format_args!("imported access key {id} for {user}"));
                     Ok(())

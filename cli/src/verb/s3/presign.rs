@@ -1,13 +1,12 @@
 //! `s3 presign`: signs a URL for one object. It sends no request.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run;
 use crate::lab::cluster::DirectoryArgs;
 use crate::s3::{Credentials, Endpoint, REGION, Request, presign};
-use crate::view::moment::parse_span;
 use crate::view::output::print;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::parse_span;
 use dfs_client::{FileName, World};
 use dfs_core::wire::metadata::BucketName;
 use std::fmt::Display;
@@ -84,7 +83,7 @@ impl PresignArgs {
         };
         match (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?) {
             (Some(id), Some(secret)) => Ok((endpoint, Credentials { id, secret })),
-            _ => Err(Failure::new(Exit::Usage, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
+            _ => Err(Failure::new(FailureKind::Usage, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
                 .hint("`dfs-cli s3 key create` prints them")),
         }
     }
@@ -94,5 +93,5 @@ impl PresignArgs {
 fn variable<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     let parsed = value.map(|value| value.to_string_lossy().parse()).transpose();
-    parsed.map_err(|error| Failure::new(Exit::Usage, format_args!("{name} is not valid: {error}")))
+    parsed.map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}")))
 }

@@ -1,13 +1,11 @@
 //! `s3 secret`: exports and imports the secret from which the cluster derives those of access keys.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::{blocking, run_with_client};
-use crate::local::local_file;
 use crate::view::output::{note, print};
 use clap::{Args, Subcommand};
-use dfs_client::{Client, ClientError, World};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::{Client, ClientError, World, local_file};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::KeySecret;
 use std::fs::File;
@@ -74,7 +72,7 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
     // The file may have the only copy of an earlier secret.
     if !is_output && path.symlink_metadata().is_ok() {
         let message = format!("{} already exists", path.display());
-        return Err(Failure::new(Exit::AlreadyExists, message).hint("choose another file"));
+        return Err(Failure::new(FailureKind::AlreadyExists, message).hint("choose another file"));
     }
     let secret = client.access_keys().export_secret().await?;
     if is_output {
@@ -87,12 +85,12 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
 
 async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failure> {
     let secret = decode(&read_secret(world, path).await?).ok_or_else(|| {
-        Failure::new(Exit::Usage, "the secret must have 64 hexadecimal digits")
+        Failure::new(FailureKind::Usage, "the secret must have 64 hexadecimal digits")
             .hint("use the file that `dfs-cli s3 secret export` has written")
     })?;
     client.access_keys().import_secret(secret).await.map_err(|error| match error {
         ClientError::Refused(Refusal::NotFound) => {
-            Failure::new(Exit::Refused, "the access keys of this cluster were not made with this secret")
+            Failure::new(FailureKind::Refused, "the access keys of this cluster were not made with this secret")
                 .hint("nothing was changed; check the file and --cluster")
         }
         _ => error.into(),

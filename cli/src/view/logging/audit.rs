@@ -1,7 +1,7 @@
 //! Writes the audit log of a metadata node to a file, as lines of JSON. See docs/ACCESS.md.
 
-use crate::command::failure::{Failure, plain};
 use crate::view::output::note;
+use dfs_client::failure::{Failure, plain};
 use dfs_nodes::AUDIT_TARGET;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};

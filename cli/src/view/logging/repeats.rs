@@ -7,8 +7,8 @@
 //! Lines that report a change must be logged each time, even if an earlier one had the same text. They are events with a
 //! name: `tracing::warn!(name: "health_change", …)`.
 
-use crate::view::moment::span;
 use crate::view::table::count;
+use dfs_client::report::moment::span;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Formats how far a transfer is: as plain text, or as a line with a bar that fits the terminal.
 
-use crate::view::moment::span;
 use crate::view::table::count;
 use crate::view::terminal::{shorten, width};
+use dfs_client::report::moment::span;
 use dfs_core::unit::ByteCount;
 use std::time::Duration;
 

@@ -2,14 +2,13 @@
 
 use super::S3BenchArgs;
 use super::report::{S3BenchReport, S3WorkReport};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::lab::bench::usage::Usage;
 use crate::lab::bench::work::{SMALL_BYTES, random_content, repeat};
 use crate::lab::launcher::LocalS3;
 use crate::s3::{Connection, Request, Response};
 use crate::view::output::note;
 use bytes::Bytes;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, World};
 use dfs_core::limit::PART_BYTES_MIN;
 use dfs_core::wire::metadata::BucketName;
@@ -52,7 +51,8 @@ impl<'a> S3Bench<'a> {
         plan: &'a S3BenchArgs,
     ) -> Result<S3Bench<'a>, Failure> {
         let pid = s3.gateway.pid.ok_or_else(|| {
-            Failure::new(Exit::Unavailable, "no gateway is running").hint("start it with `dfs-cli cluster up -d`")
+            Failure::new(FailureKind::Unavailable, "no gateway is running")
+                .hint("start it with `dfs-cli cluster up -d`")
         })?;
         let content = random_content(world, plan.size.0.max(PART_BYTES_MIN) as usize);
         let (idle, retries, last_success) = (RefCell::default(), Cell::new(0), Cell::new(Instant::now()));
@@ -127,7 +127,9 @@ impl<'a> S3Bench<'a> {
                     self.idle.borrow_mut().push(connection);
                     return Ok(result);
                 }
-                Err(failure) if failure.exit == Exit::Unavailable && self.last_success.get().elapsed() < STALL_MAX => {
+                Err(failure)
+                    if failure.kind == FailureKind::Unavailable && self.last_success.get().elapsed() < STALL_MAX =>
+                {
                     self.retries.set(self.retries.get() + 1);
                     sleep(self.world.entropy.jitter(RETRY_PAUSE)).await;
                 }
@@ -153,7 +155,10 @@ impl<'a> S3Bench<'a> {
                 .await?;
             match rest {
                 Some([]) => Ok(size),
-                _ => Err(Failure::new(Exit::Integrity, format_args!("the gateway has returned other bytes for {key}"))),
+                _ => Err(Failure::new(
+                    FailureKind::Integrity,
+                    format_args!("the gateway has returned other bytes for {key}"),
+                )),
             }
         })
         .await
@@ -168,7 +173,7 @@ impl<'a> S3Bench<'a> {
         }
         match self.send(request, &[]).await?.element("KeyCount").and_then(|count| count.parse::<u64>().ok()) {
             Some(count) if page == count => Ok(0),
-            _ => Err(Failure::new(Exit::Failure, format_args!("a page of the listing does not have {page} keys"))),
+            _ => Err(Failure::new(FailureKind::Other, format_args!("a page of the listing does not have {page} keys"))),
         }
     }
 
@@ -176,7 +181,8 @@ impl<'a> S3Bench<'a> {
     async fn copy_parts(&self) -> Result<(Request, String), Failure> {
         note(format_args!("copying {} parts", self.plan.parts));
         let element = |response: Response, name: &str| {
-            let missing = || Failure::new(Exit::Failure, format_args!("the response of the gateway has no {name}"));
+            let missing =
+                || Failure::new(FailureKind::Other, format_args!("the response of the gateway has no {name}"));
             response.element(name).map(str::to_owned).ok_or_else(missing)
         };
         let id = element(self.send(self.request("POST", "joined").query("uploads", ""), &[]).await?, "UploadId")?;

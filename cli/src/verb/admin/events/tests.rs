@@ -1,6 +1,6 @@
 use super::*;
-use crate::verb::admin::nodes::tests::address;
 use crate::view::json::tests::value;
+use dfs_client::sample::address;
 use dfs_core::id::{History, NodeId};
 use dfs_core::liveness::{HealthCause, HealthChange};
 use dfs_core::location::Location;

@@ -2,12 +2,11 @@
 
 use crate::command::build;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::local::part_file::PartFile;
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
@@ -71,7 +70,7 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
         }
     }
     let text = "the metadata leader or its snapshot changed again and again during the backup; try again later";
-    Err(Failure::new(Exit::Unavailable, text))
+    Err(Failure::new(FailureKind::Unavailable, text))
 }
 
 enum BackupError {

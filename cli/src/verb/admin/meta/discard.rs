@@ -2,12 +2,11 @@
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::unit::ByteCount;
 
 const EXAMPLES: &str = "\
@@ -40,7 +39,7 @@ impl DiscardArgs {
                      delete these and all others for good, so that no backup can bring the files back? [y/N] "
                 );
                 if !self.yes && !confirmed(world, question).await? {
-                    return Err(Failure::new(Exit::Failure, "nothing was deleted"));
+                    return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
                 }
                 client.admin().discard_unknown_chunks(status.history).await?;
                 note(format_args!("gave up the unknown chunks; the storage nodes delete them, {found} so far"));

@@ -2,10 +2,8 @@
 
 mod administrator;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::command::node_environment::{self, with_node};
-use crate::command::runtime;
+use crate::command::node_environment::with_node;
+use crate::command::{node_environment, runtime};
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::label::DiskLabel;
 use crate::machine::recovery_key::RecoveryKey;
@@ -14,6 +12,7 @@ use crate::view::output::note;
 use crate::view::table::count;
 use administrator::{Administrator, AdministratorArgs};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::{NodeName, Role};
 use dfs_nodes::settings::NodeSettings;
 use dfs_nodes::{RecoveredState, RecoveryError, RecoverySource, StartError, find_backup};
@@ -102,8 +101,8 @@ impl RecoverArgs {
             .await;
             scope.kill();
             let recovered = recovered.map_err(|error| match error {
-                StartError::InUse => Failure::new(Exit::Failure, error),
-                error => Failure::new(Exit::LocalFile, error),
+                StartError::InUse => Failure::new(FailureKind::Other, error),
+                error => Failure::new(FailureKind::LocalFile, error),
             })?;
             let (recovered, node) = (recovered.map_err(explain)?, NodeName::metadata(settings.node));
             if self.dry_run {
@@ -151,17 +150,19 @@ impl RecoverArgs {
     ) -> Result<NodeSettings, Failure> {
         let file = directory.read()?;
         let Some(node) = file.nodes_of(Role::Metadata).next() else {
-            return Err(Failure::new(Exit::Usage, "this machine has no metadata node")
+            return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
                 .hint("run this on a machine that had one"));
         };
         if !self.dry_run && directory.service_lock().is_held()? {
-            return Err(Failure::new(Exit::Refused, "the service is running").hint("stop it first: systemctl stop dfs"));
+            return Err(
+                Failure::new(FailureKind::Refused, "the service is running").hint("stop it first: systemctl stop dfs")
+            );
         }
         match root {
             Some(root) => root.renew_machine(world, directory, &file)?,
             None if self.from.is_some() => {
                 return Err(Failure::new(
-                    Exit::Usage,
+                    FailureKind::Usage,
                     "a backup lacks the key with which the cluster signs certificates",
                 )
                 .hint("add --recovery-key FILE"));
@@ -179,7 +180,8 @@ async fn set_issuer(
     admin: &Administrator,
     settings: NodeSettings,
 ) -> Result<(), Failure> {
-    let key = admin.key.ok_or_else(|| Failure::new(Exit::Usage, "the key of the administrator is of another kind"))?;
+    let key =
+        admin.key.ok_or_else(|| Failure::new(FailureKind::Usage, "the key of the administrator is of another kind"))?;
     with_node(settings, async |node| {
         let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
         Ok(admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await?)
@@ -188,7 +190,7 @@ async fn set_issuer(
 }
 
 fn explain(error: RecoveryError) -> Failure {
-    let failure = Failure::new(Exit::Failure, &error);
+    let failure = Failure::new(FailureKind::Other, &error);
     let hint = match error {
         RecoveryError::Nothing => "give a backup with --from; storage nodes keep some in `backups`",
         RecoveryError::NotEmpty => "run the command without --from to use it, or move it away to restore the backup",

@@ -1,12 +1,11 @@
 //! One node in detail: what the metadata leader knows about the node, and what the node reports about itself.
 
-use super::{ago, or_unknown, role, state};
-use crate::command::failure::Failure;
-use crate::view::moment::{span, span_ms};
-use crate::view::node_report::{self, NodeReport};
+use super::{ago, or_unknown};
 use crate::view::table::{count, labelled};
-use dfs_client::report::NodeDetailReport;
-use dfs_client::{Client, ClusterNodes};
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::{span, span_ms};
+use dfs_client::report::{NodeDetailReport, words};
+use dfs_client::{Client, ClusterNodes, NodeReport};
 use dfs_core::id::{NodeId, NodeName, Role};
 use dfs_core::slowness::SlowPeer;
 use dfs_core::unit::ByteCount;
@@ -37,14 +36,14 @@ impl Detail {
             let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
             (Known::Storage(Box::new(node.clone()), client.admin().node_history(name.id).await?), node.address.address)
         };
-        Ok(Detail { known, report: node_report::fetch(client, name, address).await })
+        Ok(Detail { known, report: client.admin().node_report(name, address).await })
     }
 
     pub fn screen(&self) -> String {
         let mut values = vec![("node", format!("{} at {}", self.report.name, self.report.address))];
         match &self.known {
             Known::Metadata(node) => {
-                values.push(("state", format!("{} in term {}", role(node), node.term)));
+                values.push(("state", format!("{} in term {}", words::member_role(node), node.term)));
                 values.push(("log index", or_unknown(node.matched)));
                 if !node.leads {
                     values.push(("contact", ago(node.silent_ms)));
@@ -70,7 +69,7 @@ impl Detail {
 
 fn storage_values(node: &StorageNodeInfo, past: &NodeHealthHistory) -> Vec<(&'static str, String)> {
     let mut values = vec![
-        ("state", format!("{}; last heartbeat {}", state(node), ago(node.silent_ms))),
+        ("state", format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms))),
         ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
     ];
     match node.load {
@@ -115,8 +114,8 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
     });
     let actors = process.actors.iter().map(|actor| {
         let restarts = count(actor.restarts, "restart", "restarts");
-        let failure = node_report::last_failure(actor).map_or_else(String::new, |failure| format!("; last {failure}"));
-        format!("{} {}, {restarts}{failure}", actor.name, node_report::state(actor))
+        let failure = words::last_failure(actor).map_or_else(String::new, |failure| format!("; last {failure}"));
+        format!("{} {}, {restarts}{failure}", actor.name, words::actor_state(actor))
     });
     vec![
         ("process", format!("{ready}, up for {}, version {}", span_ms(process.uptime_ms), process.build)),
@@ -129,9 +128,8 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verb::admin::nodes::tests::{metadata_node, storage_node};
     use crate::view::json::tests::value;
-    use crate::view::node_report::tests::{no_report, report};
+    use dfs_client::sample::{metadata_node, no_report, report, storage_node};
     use dfs_core::id::Incarnation;
     use dfs_core::liveness::{HealthCause, HealthChange};
     use dfs_core::slowness::PeerTimes;

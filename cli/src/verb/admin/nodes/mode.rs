@@ -1,15 +1,15 @@
 //! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service, and back.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::descent::{self, DescentArgs};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use crate::command::descent;
+use crate::command::descent::DescentArgs;
 use crate::command::runtime::run_with_client;
-use crate::verb::admin::why::way_out;
-use crate::view::moment::{parse_span, span};
 use crate::view::output::note;
 use crate::view::table::count;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::{parse_span, span};
+use dfs_client::report::words::way_out;
 use dfs_client::{Client, DrainProgress, PreparedDescent};
 use dfs_core::descent::{Ancestor, Descendant, Fate};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -140,7 +140,7 @@ impl NodeArgs {
         nodes.retain(|info| fits(&self.host, &info.location.host) && fits(&self.zone, &info.location.zone));
         if nodes.is_empty() {
             let kind = if self.host.is_some() { "on this host" } else { "in this zone" };
-            return Err(Failure::new(Exit::NotFound, format_args!("there is no storage node {kind}"))
+            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no storage node {kind}"))
                 .hint("`dfs-cli nodes` shows their locations"));
         }
         Ok(nodes)
@@ -187,7 +187,7 @@ impl MaintenanceArgs {
             let (nodes, members) = self.nodes(client).await?;
             if let Some(info) = nodes.iter().find(|info| info.mode == NodeMode::Draining) {
                 let node = NodeName::storage(info.address.node);
-                return Err(Failure::new(Exit::Refused, format_args!("{node} is draining"))
+                return Err(Failure::new(FailureKind::Refused, format_args!("{node} is draining"))
                     .hint(format_args!("run `dfs-cli drain {node} --cancel` first")));
             }
             if self.cancel {
@@ -216,7 +216,7 @@ impl MaintenanceArgs {
                 admin.members_beside(host, &ids_of(&nodes)).await.map(|members| (nodes, members)).map_err(Failure::from)
             }
             // The host may have no disks.
-            Err(failure) if failure.exit == Exit::NotFound && host.is_some() => {
+            Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
                 let members = admin.members_beside(host, &[]).await?;
                 if members.is_empty() { Err(failure) } else { Ok((Vec::new(), members)) }
             }
@@ -245,14 +245,17 @@ impl RemoveArgs {
             let host = self.target.host.as_ref().filter(|_| client.joining().credentials().is_renewable());
             let nodes = match self.target.nodes(client).await {
                 // The host may have had only a gateway, or its nodes were removed before.
-                Err(failure) if failure.exit == Exit::NotFound && host.is_some() => Vec::new(),
+                Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => Vec::new(),
                 nodes => names_of(&nodes?),
             };
             let prepared = match host {
                 Some(host) => Some(self.prepare_descent(client, host).await?),
                 None if self.descent.is_given() => {
-                    return Err(Failure::new(Exit::Usage, "--made-since needs --host, and a machine that has joined")
-                        .hint("use it with `dfs-cli certs revoke` for the key of the node"));
+                    return Err(Failure::new(
+                        FailureKind::Usage,
+                        "--made-since needs --host, and a machine that has joined",
+                    )
+                    .hint("use it with `dfs-cli certs revoke` for the key of the node"));
                 }
                 None => None,
             };
@@ -286,7 +289,7 @@ impl RemoveArgs {
         let is_own = |found: &Descendant| found.fate == Fate::OwnKey && found.info.host.as_deref() == Some(host);
         if prepared.plan().iter().any(is_own) {
             let message = format!("your own key was made on {host}, and would end with it");
-            return Err(Failure::new(Exit::Refused, message).hint(
+            return Err(Failure::new(FailureKind::Refused, message).hint(
                 "run this as another administrator; `dfs-cli certs admin NAME` makes one with the recovery key",
             ));
         }
@@ -305,12 +308,12 @@ impl RemoveArgs {
         let info = find(client, node).await?;
         let is_drained = info.mode == NodeMode::Draining && left.under_replicated == 0;
         if info.health != Health::Dead && !is_drained {
-            return Err(Failure::new(Exit::Refused, format_args!("{node} is neither dead nor drained"))
+            return Err(Failure::new(FailureKind::Refused, format_args!("{node} is neither dead nor drained"))
                 .hint(format_args!("run `dfs-cli drain {node}` first")));
         }
         let only = format!("the only copy of {}{example}", count(left.unavailable, "chunk", "chunks"));
         if left.unavailable > 0 && !self.force {
-            return Err(Failure::new(Exit::Refused, format_args!("{node} has {only}")).hint(
+            return Err(Failure::new(FailureKind::Refused, format_args!("{node} has {only}")).hint(
                 "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
             ));
         }
@@ -350,7 +353,7 @@ pub async fn follow_drain(client: &Client, node: NodeName) -> Result<(), Failure
         let progress = client.admin().drain_progress(node.id, began).await?;
         let (left, info) = (progress.left, &progress.node);
         if info.mode != NodeMode::Draining {
-            return Err(Failure::new(Exit::Refused, format_args!("the drain of {node} was cancelled")));
+            return Err(Failure::new(FailureKind::Refused, format_args!("the drain of {node} was cancelled")));
         }
         if progress.is_done() {
             return Ok(());
@@ -405,6 +408,6 @@ fn too_many_copies(node: NodeName, progress: &DrainProgress) -> Failure {
     };
     let cause =
         format!("the drain of {node} cannot end: files need more copies than the {staying} other nodes can have");
-    Failure::new(Exit::Refused, cause)
+    Failure::new(FailureKind::Refused, cause)
         .hint(format_args!("add a storage node, or {lower}; then run this command again. {node} is still draining"))
 }

@@ -1,9 +1,8 @@
 //! The figures of `status`: nodes, files, space and repair.
 
-use crate::verb::admin::rebalance;
-use crate::view::moment::{span, span_ms};
 use crate::view::table::{count, labelled};
-use dfs_client::report::SpaceStatus;
+use dfs_client::report::moment::{span, span_ms};
+use dfs_client::report::{SpaceStatus, words};
 use dfs_core::id::NodeName;
 use dfs_core::liveness::HealthCause;
 use dfs_core::location::LEVELS;
@@ -31,7 +30,7 @@ pub fn screen(summary: &ClusterSummary, listen_ms: u64) -> String {
         ("deleted", deleted(summary)),
         ("copies", format!("replication {}; {copies} pending", summary.replication)),
         ("domains", domains(summary)),
-        ("balance", rebalance::progress(summary.repair.balance)),
+        ("balance", words::balance_progress(summary.repair.balance)),
         ("backups", backups(summary)),
         ("repair", repair(&summary.repair, summary.pending_copies, listen_ms)),
     ])

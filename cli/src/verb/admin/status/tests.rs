@@ -4,102 +4,15 @@ use crate::command::command_line::CommandLine;
 use crate::view::json::tests::value;
 use clap::Parser;
 use dfs_client::diagnosis::Verdict;
-use dfs_core::capacity::UsableSpace;
+use dfs_client::sample::summary;
 use dfs_core::health::Problem;
-use dfs_core::id::{ClusterId, NodeId, NodeName};
-use dfs_core::liveness::{HealthCause, HealthChange};
+use dfs_core::id::{NodeId, NodeName};
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::{RepairSummary, WaitReason};
-use dfs_core::time::{ClusterTime, WallTime};
-use dfs_core::wire::NodeAddress;
-use dfs_core::wire::metadata::{Health, LackingChunks, MemberFault, MetadataNodeInfo, NodeMode, UnhealthyNode};
+use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::{LackingChunks, MemberFault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-pub fn summary() -> ClusterSummary {
-    let at = |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
-    let silent = MetadataNodeInfo {
-        address: at(3, 7003),
-        leads: false,
-        term: 3,
-        matched: None,
-        silent_ms: Some(9_000),
-        votes: true,
-        differs: false,
-        fault: None,
-    };
-    let differing = MetadataNodeInfo { address: at(1, 7001), silent_ms: Some(10), differs: true, ..silent.clone() };
-    let died = HealthChange {
-        at: ClusterTime(51_000),
-        from: Health::Suspect,
-        to: Health::Dead,
-        cause: HealthCause::Silence { silent_ms: 30_100 },
-    };
-    let dead = UnhealthyNode {
-        unreachable: None,
-        mode: NodeMode::Active,
-        address: at(2, 7102),
-        health: Health::Dead,
-        changed: Some(died),
-        silent_ms: Some(40_100),
-        refuses_chunks: false,
-        slow: false,
-    };
-    let full = UnhealthyNode {
-        unreachable: None,
-        mode: NodeMode::Active,
-        address: at(4, 7104),
-        health: Health::Alive,
-        changed: None,
-        silent_ms: Some(300),
-        refuses_chunks: true,
-        slow: true,
-    };
-    ClusterSummary {
-        level: Default::default(),
-        domains: Default::default(),
-        cluster: ClusterId(1),
-        problems: Vec::new(),
-        history: Default::default(),
-        unknown_chunks: 0,
-        unknown_bytes: 0,
-        leader: at(2, 7002),
-        term: 3,
-        applied: 4,
-        cluster_time: ClusterTime(61_000),
-        backups: 3,
-        backup_age_ms: Some(720_000),
-        metadata_nodes: 3,
-        metadata_responding: 2,
-        metadata_troubled: vec![silent, differing],
-        restorable_bytes: 3 << 20,
-        delete_grace_ms: 24 * 3_600_000,
-        pending_deletion_bytes: 1 << 20,
-        freeing_waits: None,
-        storage_nodes: 4,
-        storage_alive: 1,
-        storage_suspect: 1,
-        storage_dead: 1,
-        storage_troubled: vec![dead, full],
-        storage_troubled_more: 7,
-        files: 5,
-        chunks: 20,
-        traffic: Default::default(),
-        file_bytes: 6 << 20,
-        open_uploads: 0,
-        usable: UsableSpace {
-            free_bytes: 1 << 20,
-            total_bytes: 3 << 20,
-            stranded_bytes: 1 << 29,
-            limited_by: vec![NodeId(2)],
-        },
-        capacity_bytes: 2 << 30,
-        available_bytes: 1 << 30,
-        replication: 3,
-        pending_copies: 17,
-        repair: RepairSummary::default(),
-    }
-}
 
 fn under_replicated() -> RepairSummary {
     RepairSummary {

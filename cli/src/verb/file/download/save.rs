@@ -1,10 +1,7 @@
 //! Restores files of any type at local paths, for `download` and `sync`.
 
 use super::stopped;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::runtime::blocking;
-use crate::local::local_file::directory_of;
 use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode, set_modified};
 use crate::local::{hard_link, link, special_file};
 use crate::view::output::note;
@@ -12,6 +9,8 @@ use crate::view::progress::ProgressDisplay;
 use crate::view::transfer::{TransferOutcome, Transferred};
 use bytes::Bytes;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::directory_of;
 use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, Progress};
 use dfs_core::range::ByteRange;
 use dfs_core::time::FileTime;
@@ -151,7 +150,7 @@ impl<'a> Saver<'a> {
     /// Returns the path that a symbolic link contains.
     async fn read_link(&self, file: &FileInfo) -> Result<PathBuf, Failure> {
         if file.size > link::TARGET_BYTES_MAX {
-            return Err(Failure::new(Exit::Refused, "the path in this symbolic link is too long"));
+            return Err(Failure::new(FailureKind::Refused, "the path in this symbolic link is too long"));
         }
         let (mut reader, mut content) = (self.client.download(file, &DownloadRequest::default())?, Vec::new());
         while let Some(bytes) = reader.next().await? {

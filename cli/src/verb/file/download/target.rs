@@ -1,11 +1,10 @@
 //! Decides from the arguments of `download` what is downloaded, and where to.
 
 use super::DownloadArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::operands::{check_distinct, check_target, split_target};
 use crate::command::remote_path::RemotePath;
-use crate::local::local_file::{is_stdout, is_stream};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{is_stdout, is_stream};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -38,7 +37,7 @@ impl<'a> Operands<'a> {
         let Some(target) = target else { return Ok(operands) };
         if is_standard_output(target) && (arguments.recursive || arguments.json) {
             let flag = if arguments.json { "--json" } else { "--recursive" };
-            return Err(Failure::new(Exit::Usage, format_args!("{flag} cannot be used with --out -")));
+            return Err(Failure::new(FailureKind::Usage, format_args!("{flag} cannot be used with --out -")));
         }
         check_target(operands.sources.len(), target.display(), operands.is_into(false))?;
         let paths = operands.sources.iter().map(|source| operands.target_of(source, false).path);

@@ -8,13 +8,12 @@
 //! modification times last.
 
 use super::{Download, LocalTarget};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::hard_link::HardLinks;
-use crate::local::local_file::{directory_of, sync_directory};
 use crate::local::part_file::set_modified;
 use crate::view::progress::{SharedProgress, TreeSize};
 use crate::view::transfer::{TransferOutcome, TransferTotals, Transferred};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{directory_of, sync_directory};
 use dfs_client::{Client, ClientError, DownloadRequest, NameBytes, Progress, TransferMemory};
 use dfs_core::id::Revision;
 use dfs_core::limit::DOWNLOADS_AT_ONCE;
@@ -95,7 +94,7 @@ impl Download<'_> {
         }
         if totals.is_empty() && !has_directories && stopped.is_none() {
             let message = format!("there is no file below {}", directory.shown());
-            stopped = Some(Failure::new(Exit::NotFound, message).hint("download a single file without -r"));
+            stopped = Some(Failure::new(FailureKind::NotFound, message).hint("download a single file without -r"));
         }
         totals.conclude(&progress, stopped)
     }
@@ -206,7 +205,7 @@ async fn report_all(
             Ok((entry, path, result)) => {
                 report(&entry, path.as_deref(), &result);
                 if let Err(failure) = result
-                    && failure.exit == Exit::Unavailable
+                    && failure.kind == FailureKind::Unavailable
                 {
                     return Some(failure);
                 }
@@ -240,7 +239,7 @@ impl Directory {
     /// Returns the path of a file relative to the chosen local directory. Fails if the path leads out of that
     /// directory.
     fn local(&self, name: &FileName) -> Result<PathBuf, Failure> {
-        let outside = || Failure::new(Exit::Refused, "its name leads out of the local directory");
+        let outside = || Failure::new(FailureKind::Refused, "its name leads out of the local directory");
         let below = Path::new(OsStr::from_bytes(name.as_bytes().strip_prefix(&*self.prefix).ok_or_else(outside)?));
         // The check follows the path rules of the local file system, not those of the cluster.
         let plain = below.components().all(|component| matches!(component, Component::Normal(_)));
@@ -307,7 +306,7 @@ fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) ->
                 return Ok(());
             }
             let message = format!("{} is not a directory, or is a link to one", path.display());
-            return Err(Failure::new(Exit::LocalFile, message));
+            return Err(Failure::new(FailureKind::LocalFile, message));
         }
         Err(cause) => Err(cause),
     };
@@ -317,7 +316,7 @@ fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::file_info;
+    use dfs_client::sample::file_info;
     use dfs_core::time::WallTime;
 
     fn listed(id: u64, result: Result<Transferred, Failure>) -> ListedResult {
@@ -326,21 +325,21 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_cluster_that_does_not_respond_stops_the_download() {
-        let fails = |id, exit| listed(id, Err(Failure::new(exit, "broken")));
+        let fails = |id, kind| listed(id, Err(Failure::new(kind, "broken")));
         let names = |ids: &[u64]| ids.iter().map(|id| format!("a/{id}")).collect::<Vec<_>>();
         let right = |id| listed(id, Ok(Transferred { outcome: TransferOutcome::Downloaded, resumed_bytes: 0 }));
         let run = async |results: Vec<ListedResult>| {
             let mut reported = Vec::new();
             let stopped =
                 report_all(stream::iter(results), |entry, _, _| reported.push(entry.text().to_string())).await;
-            (reported, stopped.map(|failure| failure.exit))
+            (reported, stopped.map(|failure| failure.kind))
         };
-        assert_eq!(run(vec![fails(1, Exit::Integrity), right(2)]).await, (names(&[1, 2]), None));
+        assert_eq!(run(vec![fails(1, FailureKind::Integrity), right(2)]).await, (names(&[1, 2]), None));
         assert_eq!(
-            run(vec![right(1), fails(2, Exit::Unavailable), right(3)]).await,
-            (names(&[1, 2]), Some(Exit::Unavailable))
+            run(vec![right(1), fails(2, FailureKind::Unavailable), right(3)]).await,
+            (names(&[1, 2]), Some(FailureKind::Unavailable))
         );
-        assert_eq!(run(vec![Err(ClientError::NoSeeds), right(2)]).await, (names(&[2]), Some(Exit::Refused)));
+        assert_eq!(run(vec![Err(ClientError::NoSeeds), right(2)]).await, (names(&[2]), Some(FailureKind::Refused)));
     }
 
     fn named(text: &str) -> Directory {
@@ -381,7 +380,7 @@ mod tests {
         std::fs::write(directory.path().join("file"), "x").unwrap();
         for wrong in ["file", "file/a"] {
             let failure = create_directories(&directory.path().join(wrong), Path::new(""), 0o777).unwrap_err();
-            assert_eq!(failure.exit, Exit::LocalFile, "{wrong}");
+            assert_eq!(failure.kind, FailureKind::LocalFile, "{wrong}");
         }
     }
 
@@ -411,7 +410,11 @@ mod tests {
         std::os::unix::fs::symlink(&outside, into.join("link")).unwrap();
         std::fs::write(into.join("file"), "x").unwrap();
         for way in ["link/c", "link", "file/c"] {
-            assert_eq!(create_directories(&into, Path::new(way), 0o777).unwrap_err().exit, Exit::LocalFile, "{way}");
+            assert_eq!(
+                create_directories(&into, Path::new(way), 0o777).unwrap_err().kind,
+                FailureKind::LocalFile,
+                "{way}"
+            );
         }
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     }

@@ -1,8 +1,7 @@
 //! The bytes of each kind of keeper, for `du --keepers` and `df --keepers`.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::view::table::Table;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{NameBytes, Tree};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{KeeperKind, KeeperNames, QuotaEffect, Usage};
@@ -45,7 +44,7 @@ pub async fn sum_up(tree: &Tree, names: KeeperNames, files: &Usage) -> Result<Ve
         }
     }
     if listing.is_unsupported() {
-        return Err(Failure::new(Exit::Refused, "the metadata leader runs a release that cannot list keepers")
+        return Err(Failure::new(FailureKind::Refused, "the metadata leader runs a release that cannot list keepers")
             .hint("see `dfs-cli upgrade`"));
     }
     Ok(sums.into())

@@ -1,11 +1,11 @@
 //! `stat` of a directory.
 
-use crate::command::failure::Failure;
 use crate::command::remote_path::RemotePath;
 use crate::view::json;
-use crate::view::moment::utc;
 use crate::view::output::print;
 use crate::view::table::{count, labelled};
+use dfs_client::failure::Failure;
+use dfs_client::report::moment::utc;
 use dfs_client::report::rfc3339;
 use dfs_client::{Client, FileTarget};
 use dfs_core::wire::metadata::DirectoryInfo;
@@ -74,7 +74,7 @@ fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
 mod tests {
     use super::*;
     use crate::command::remote_path::tests::path;
-    use crate::view::json::tests::directory_info;
+    use dfs_client::sample::directory_info;
 
     #[test]
     fn a_directory_shows_what_is_in_it() {

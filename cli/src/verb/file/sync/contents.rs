@@ -2,13 +2,15 @@
 //!
 //! Where the cluster has checksums of whole chunks, a comparison transfers only those.
 
-use crate::command::failure::Failure;
 use crate::command::runtime::blocking;
-use crate::local::local_file::{Links, to_read};
 use crate::verb::file::upload::explain;
 use bytes::Bytes;
-use dfs_client::{Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Resume};
-use dfs_client::{Source, SparseLayout, UploadRequest};
+use dfs_client::failure::Failure;
+use dfs_client::local_file::{Links, to_read};
+use dfs_client::{
+    Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Resume, Source, SparseLayout,
+    UploadRequest,
+};
 use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, HOLE_BYTES_MIN, HOLES_MAX};
 use dfs_core::range::FileSpan;

@@ -1,7 +1,7 @@
 //! The files and directories of a tree, described in the same way whether it is local or in a cluster.
 
-use crate::command::failure::Failure;
 use crate::local::hard_link::LocalInode;
+use dfs_client::failure::Failure;
 use dfs_core::id::InodeId;
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;

@@ -2,8 +2,7 @@
 
 use super::exclusion::Exclusions;
 use super::side::Side;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use dfs_mount::{MountPoint, MountSource};
 use std::os::unix::ffi::OsStrExt;
@@ -20,7 +19,7 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
     }
     let is_mounted = matches!(source, Side::Local(_)) || matches!(target, Side::Local(_));
     let reason = if is_mounted { ", because the cluster is mounted there" } else { "" };
-    Err(Failure::new(Exit::Usage, format_args!("{source} and {target} overlap{reason}"))
+    Err(Failure::new(FailureKind::Usage, format_args!("{source} and {target} overlap{reason}"))
         .hint("choose directories of which neither contains the other"))
 }
 

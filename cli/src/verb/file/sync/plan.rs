@@ -4,8 +4,7 @@
 //! current path, and a few files. Deliberately absent: disks, networks, and the contents of files.
 
 use super::entry::{Entry, FileNode, Node, Stamp, parent};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{FileMode, FileType};
 use std::cmp::Ordering;
@@ -321,7 +320,7 @@ impl Planner {
             true => "the target has a directory of this name, with entries that are excluded or unreadable",
             false => "the target has a directory of this name; --delete replaces it",
         };
-        self.plan.failures.push((directory.without_slash().into(), Failure::new(Exit::AlreadyExists, reason)));
+        self.plan.failures.push((directory.without_slash().into(), Failure::new(FailureKind::AlreadyExists, reason)));
     }
 
     fn touch(&mut self, path: &NameBytes) {

@@ -1,11 +1,10 @@
 //! Counts and prints what a synchronisation changes.
 
 use super::SyncOptions;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::view::moment::span;
 use crate::view::output::{JsonLines, note, print};
 use crate::view::table::count;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::span;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::ByteCount;
 use schemars::JsonSchema;
@@ -82,7 +81,7 @@ pub struct Journal {
     lines: Option<JsonLines>,
     lists_changes: bool,
     is_quiet: bool,
-    exits: BTreeSet<Exit>,
+    kinds: BTreeSet<FailureKind>,
     began: Instant,
 }
 
@@ -95,7 +94,7 @@ impl Journal {
             lines: options.json.then(JsonLines::default),
             lists_changes: !is_quiet && (options.verbose || options.dry_run),
             is_quiet,
-            exits: BTreeSet::new(),
+            kinds: BTreeSet::new(),
             began: Instant::now(),
         }
     }
@@ -107,7 +106,7 @@ impl Journal {
 
     /// Counts a path that has failed. The caller prints the reason.
     pub fn fail(&mut self, path: &NameBytes, failure: &Failure) {
-        self.exits.insert(failure.exit);
+        self.kinds.insert(failure.kind);
         self.record(path, SyncAction::Fail, 0, Some(failure.message.clone()));
     }
 
@@ -184,13 +183,13 @@ impl Journal {
 
     /// Fails if any path failed. If all failures have the same exit code, uses that code.
     fn verdict(&self) -> Result<(), Failure> {
-        let Some(&first) = self.exits.first() else { return Ok(()) };
+        let Some(&first) = self.kinds.first() else { return Ok(()) };
         let mut message = format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
         if self.spared > 0 {
             message += &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));
         }
-        let exit = if self.exits.len() == 1 { first } else { Exit::Failure };
-        Err(Failure::new(exit, message).hint("the reasons are listed above; --exclude leaves paths out"))
+        let kind = if self.kinds.len() == 1 { first } else { FailureKind::Other };
+        Err(Failure::new(kind, message).hint("the reasons are listed above; --exclude leaves paths out"))
     }
 }
 

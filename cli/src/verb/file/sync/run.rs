@@ -11,10 +11,9 @@ use super::scan::{Role, Scan};
 use super::side::Side;
 use super::transfer::FileTransfers;
 use super::{SyncOptions, overlap};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::part_file::Kept;
 use crate::view::progress::{SharedProgress, TreeSize};
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::FileType;
@@ -32,7 +31,7 @@ const PAGES_AHEAD: usize = 4;
 /// Makes the directory `target` equal to `source`, and prints the result.
 pub async fn run(world: &World, sides: [&Side; 2], options: &SyncOptions, kept: &Kept) -> Result<(), Failure> {
     let [source, target] = sides;
-    let exclusions = Exclusions::new(&options.exclude).map_err(|error| Failure::new(Exit::Usage, error))?;
+    let exclusions = Exclusions::new(&options.exclude).map_err(|error| Failure::new(FailureKind::Usage, error))?;
     let (source_root, target_root) = find_roots(source, target).await?;
     overlap::check(source, target, &exclusions)?;
     let scan_source = || Scan::new(source, Role::Source, Some(source_root), &exclusions);
@@ -51,8 +50,8 @@ pub async fn run(world: &World, sides: [&Side; 2], options: &SyncOptions, kept: 
 async fn find_roots(source: &Side, target: &Side) -> Result<(Stamp, Option<Stamp>), Failure> {
     let (wanted, found) = tokio::try_join!(source.find_root(), target.find_root())?;
     let Some(wanted) = wanted else {
-        let exit = if let Side::Local(_) = source { Exit::LocalFile } else { Exit::NotFound };
-        return Err(Failure::new(exit, format_args!("no such directory: {source}")));
+        let kind = if let Side::Local(_) = source { FailureKind::LocalFile } else { FailureKind::NotFound };
+        return Err(Failure::new(kind, format_args!("no such directory: {source}")));
     };
     // As in a download, a local directory that the user has made keeps its permissions. The root of a cluster has none.
     let is_fixed = match target {
@@ -115,7 +114,7 @@ impl Run<'_> {
         if !surplus.is_empty() && !self.may_delete && !self.has_failed() {
             let [source, target] = self.sides;
             return Err(Failure::new(
-                Exit::Refused,
+                FailureKind::Refused,
                 format_args!("{source} has no files; nothing is deleted from {target}"),
             )
             .hint("check the path, the patterns and that its disk is mounted, or add --allow-empty"));
@@ -225,7 +224,7 @@ impl Run<'_> {
                 }
                 self.journal.borrow_mut().add(path, action, 0);
             }
-            Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+            Err(failure) if failure.kind == FailureKind::Unavailable => return Err(failure),
             Err(failure) => {
                 self.progress.warn(format_args!("not synced: {}: {}", shown(path), failure.message));
                 self.journal.borrow_mut().fail(path, &failure);

@@ -6,11 +6,11 @@
 use super::entry::{Entry, FileNode, Node, Origin, Stamp};
 use super::exclusion::Exclusions;
 use super::side::Side;
-use crate::command::failure::Failure;
 use crate::command::runtime::blocking;
 use crate::local::hard_link::LocalInode;
 use crate::local::local_tree::attributes;
 use crate::local::part_file::is_unfinished;
+use dfs_client::failure::Failure;
 use dfs_client::{ClientError, Listing};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::name::NameBytes;
@@ -181,7 +181,7 @@ fn node(metadata: &Metadata) -> io::Result<Node> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::json::tests::file_info;
+    use dfs_client::sample::file_info;
 
     const FILES: [&str; 6] = ["a.b/c", "a/b/c/d", "a/b/e", "a/skip/x/y", "a/skip/z", "a0"];
     const ENTRIES: &str = " a.b/ a.b/c a/ a/b/ a/b/c/ a/b/c/d a/b/e a/skip/! a0";

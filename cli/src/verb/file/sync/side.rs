@@ -4,16 +4,15 @@
 
 use super::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::command::bandwidth::TransferArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::location::Location;
 use crate::command::remote_path::RemotePath;
 use crate::command::runtime::blocking;
-use crate::local::local_file::{set_modified_at, sync};
 use crate::local::local_tree::attributes;
 use crate::local::special_file::set_mode;
 use crate::verb::file::directory::explain;
 use crate::verb::file::download::tree::{create_directories, open_below};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{set_modified_at, sync};
 use dfs_client::{Client, ClientError, OperationId, Tree};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileAttributes, FileType, ListEntry};
@@ -75,14 +74,14 @@ impl Side {
 
     /// Returns the attributes of the root, or `None` if it does not exist. Fails if it is a file, or cannot be read.
     pub async fn find_root(&self) -> Result<Option<Stamp>, Failure> {
-        let is_file = |exit| {
-            Failure::new(exit, format_args!("{self} is not a directory")).hint("copy single files with `dfs-cli copy`")
+        let is_file = |kind| {
+            Failure::new(kind, format_args!("{self} is not a directory")).hint("copy single files with `dfs-cli copy`")
         };
         match self {
             Side::Local(LocalSide { root }) => match root.read_dir().and_then(|_| attributes(&root.metadata()?)) {
                 Ok(attributes) => Ok(Some(attributes.into())),
                 Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
-                Err(cause) if cause.kind() == io::ErrorKind::NotADirectory => Err(is_file(Exit::LocalFile)),
+                Err(cause) if cause.kind() == io::ErrorKind::NotADirectory => Err(is_file(FailureKind::LocalFile)),
                 Err(cause) => Err(Failure::local_file("read", root, &cause)),
             },
             Side::Cluster(cluster) => {
@@ -95,7 +94,7 @@ impl Side {
                 match client.tree().find(name).await? {
                     Some(ListEntry::Directory(found)) if found.is_kept => Ok(Some(found.attributes.into())),
                     Some(ListEntry::Directory(_)) => Ok(Some(Stamp::default())),
-                    Some(ListEntry::File(_)) => Err(is_file(Exit::AlreadyExists)),
+                    Some(ListEntry::File(_)) => Err(is_file(FailureKind::AlreadyExists)),
                     None => Ok(None),
                 }
             }
@@ -268,7 +267,7 @@ pub fn relative(path: &NameBytes) -> &Path {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::local::local_file::tests::names;
+    use dfs_client::sample::names;
     use dfs_core::time::FileTime;
 
     #[test]

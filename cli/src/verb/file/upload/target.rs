@@ -1,10 +1,9 @@
 //! Decides from the arguments of `upload` what is uploaded, and under which names.
 
 use super::UploadArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::operands::{check_distinct, check_target, split_target};
 use crate::command::remote_path::RemotePath;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, FileName};
 use std::path::{Path, PathBuf};
 
@@ -35,7 +34,7 @@ impl<'a> Operands<'a> {
         let (sources, last) = split_target(paths);
         let target = match (last, &arguments.name) {
             (Some(_), Some(_)) => {
-                return Err(Failure::new(Exit::Usage, "--name takes one source")
+                return Err(Failure::new(FailureKind::Usage, "--name takes one source")
                     .hint("leave out --name, and give a directory as the last argument"));
             }
             (Some(last), None) => RemotePath::from_argument(last.as_os_str())?,
@@ -95,10 +94,11 @@ pub fn is_piped(source: &Path) -> bool {
 pub fn base_name(path: &Path) -> Result<FileName, Failure> {
     const HINT: &str = "give the whole name in the cluster as the last argument, or with --name";
     if is_piped(path) {
-        return Err(Failure::new(Exit::Usage, "standard input has no name").hint(HINT));
+        return Err(Failure::new(FailureKind::Usage, "standard input has no name").hint(HINT));
     }
     let unusable = |why: &str| {
-        Failure::new(Exit::Usage, format_args!("cannot use the local name of {}: {why}", path.display())).hint(HINT)
+        Failure::new(FailureKind::Usage, format_args!("cannot use the local name of {}: {why}", path.display()))
+            .hint(HINT)
     };
     let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;
     FileName::new(base).map_err(|error| unusable(&error.to_string()))

@@ -9,15 +9,14 @@
 
 use super::super::directory;
 use super::{LocalFile, explain, find_same, stopped};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::local::hard_link::{HardLinks, LocalInode};
-use crate::local::local_file::{Links, to_read};
 use crate::local::local_tree::{Entry, FoundFile, Reason, Walk};
 use crate::view::progress::{SharedProgress, TreeSize};
 use crate::view::table::count;
 use crate::view::transfer::{FileResult, TransferOutcome, TransferTotals, Transferred};
 use bytes::Bytes;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{Links, to_read};
 use dfs_client::{Client, ClientError, FileSource, Progress, Replace, Source, UploadRequest};
 use dfs_core::id::InodeId;
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES, UPLOADS_AT_ONCE};
@@ -118,7 +117,7 @@ impl TreeUpload<'_> {
     pub async fn run(&self, root: &Path) -> Result<(), Failure> {
         if root.is_file() {
             let message = format!("{} is a file", root.display());
-            return Err(Failure::new(Exit::LocalFile, message).hint("upload it without -r"));
+            return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
         }
         let walk = Walk::begin(root, &self.request.name, self.links);
         let walk = walk.map_err(|cause| Failure::local_file("read", root, &cause))?;
@@ -163,7 +162,7 @@ impl TreeUpload<'_> {
             }
             totals.add(&FileResult { name: name.as_ref(), path: Some(&path), id, bytes, result: &result });
             if let Err(failure) = result
-                && failure.exit == Exit::Unavailable
+                && failure.kind == FailureKind::Unavailable
             {
                 return totals.conclude(&shared.progress, Some(failure.hint(self.retry_hint)));
             }
@@ -195,7 +194,9 @@ impl TreeUpload<'_> {
         };
         let result = match job {
             Job::Upload(found) => Some(self.upload_or_link(found, shared).await),
-            Job::Skip(path, reason) => Some(EntryResult::failed(path, None, Failure::new(Exit::LocalFile, reason))),
+            Job::Skip(path, reason) => {
+                Some(EntryResult::failed(path, None, Failure::new(FailureKind::LocalFile, reason)))
+            }
             Job::MakeDirectory(directory) => {
                 let make =
                     async || self.client.tree().make_directory(directory.name.clone(), directory.attributes).await;
@@ -246,7 +247,7 @@ impl TreeUpload<'_> {
             Ok::<_, Failure>((file, outcome))
         };
         let mut stored = store().await;
-        if stored.as_ref().is_err_and(|failure| failure.exit == Exit::AlreadyExists)
+        if stored.as_ref().is_err_and(|failure| failure.kind == FailureKind::AlreadyExists)
             && self.make_room(&found.name, false, shared).await
         {
             stored = store().await;
@@ -384,7 +385,7 @@ fn plan(entry: Entry, open: &mut Vec<Rc<OpenDirectory>>) -> (Job, Vec<Rc<OpenDir
 pub async fn open_found(world: &World, path: &Path, links: Links) -> Result<FileSource, Failure> {
     let opened = FileSource::open_with(&world.scope, path, to_read(links)).await;
     opened.map_err(|cause| match Errno::from_io_error(&cause) {
-        Some(Errno::LOOP) => Failure::new(Exit::LocalFile, Reason::Link),
+        Some(Errno::LOOP) => Failure::new(FailureKind::LocalFile, Reason::Link),
         _ => Failure::local_file("read", path, &cause),
     })
 }
@@ -427,7 +428,7 @@ mod tests {
         mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
         open_found(&world, &file, Links::Refused).await.unwrap();
         let failure = open_found(&world, &link, Links::Refused).await.unwrap_err();
-        assert!(failure.exit == Exit::LocalFile && failure.message.contains("a symbolic link"), "{failure}");
+        assert!(failure.kind == FailureKind::LocalFile && failure.message.contains("a symbolic link"), "{failure}");
         let opened = timeout(Duration::from_secs(10), open_found(&world, &pipe, Links::Refused)).await;
         let failure = opened.expect("nobody waits for a writer").unwrap_err();
         assert!(failure.message.contains("is not a regular file"), "{failure}");

@@ -1,8 +1,6 @@
 //! `disks replace`: lets a node start on a disk that the cluster does not know.
 
 use super::DiskChoice;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::machine::directory::{MachineArgs, MachineDirectory};
 use crate::machine::disk::{DiskArgs, NamedPath, NewDirectory};
 use crate::machine::file::{MachineFile, MachineNode};
@@ -10,6 +8,7 @@ use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
 use crate::verb::machine::retirement::{REGISTER_WITHIN, RETRY, check_unused, registration_timeout};
 use crate::view::output::note;
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::{Health, StorageNodeInfo};
@@ -64,8 +63,11 @@ impl ReplaceArgs {
         let (_lock, mut file) = directory.lock_and_read(known).await?;
         let (name, present) = (chosen.name, directory.data_of(chosen).unwrap_or_default());
         let Some(place) = file.nodes.iter().position(|node| node == chosen) else {
-            return Err(Failure::new(Exit::Refused, format_args!("another command has replaced or removed {name}"))
-                .hint("see `dfs-cli disks list`"));
+            return Err(Failure::new(
+                FailureKind::Refused,
+                format_args!("another command has replaced or removed {name}"),
+            )
+            .hint("see `dfs-cli disks list`"));
         };
         let (disk, warning) = self.check_disk(directory, &file, chosen)?;
         let mut _node_lock = None;
@@ -116,16 +118,16 @@ impl ReplaceArgs {
         let shown = disk.path().display();
         match DiskLabel::read(disk.path()).ok().flatten() {
             Some(found) if found != own && file.nodes.iter().any(|node| file.label_of(node) == found) => {
-                Err(Failure::new(Exit::AlreadyExists, format_args!("{shown} has the disk of {}", found.node))
+                Err(Failure::new(FailureKind::AlreadyExists, format_args!("{shown} has the disk of {}", found.node))
                     .hint(MOUNT_ADVICE))
             }
             Some(found) if self.keep_data && found == own && own.node.role == Role::Storage => Ok(()),
             _ if self.keep_data => {
-                Err(Failure::new(Exit::Usage, format_args!("{shown} has no chunks of {}", own.node))
+                Err(Failure::new(FailureKind::Usage, format_args!("{shown} has no chunks of {}", own.node))
                     .hint("mount its disk, or leave out --keep-data"))
             }
-            _ => disk.check_empty().map_err(|failure| match (failure.exit, &self.new) {
-                (Exit::AlreadyExists, None) => {
+            _ => disk.check_empty().map_err(|failure| match (failure.kind, &self.new) {
+                (FailureKind::AlreadyExists, None) => {
                     failure.hint("mount the new disk there, or move the data aside; nothing was deleted")
                 }
                 _ => failure,
@@ -161,7 +163,7 @@ async fn wait_for_state(
 async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
         let is_well = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
-        let failure = Failure::new(Exit::Refused, format_args!("{node} still works"))
+        let failure = Failure::new(FailureKind::Refused, format_args!("{node} still works"))
             .hint("stop the service, and run this again ten seconds later");
         return if is_well { Err(failure) } else { Ok(()) };
     }
@@ -172,14 +174,15 @@ async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Re
         && info.silent_ms < Some(WORKING_SILENCE_MS)
         && info.load.is_some_and(|load| !load.refuses_chunks)
     {
-        return Err(Failure::new(Exit::Refused, format_args!("the disk of {node} still works"))
+        return Err(Failure::new(FailureKind::Refused, format_args!("the disk of {node} still works"))
             .hint("use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force"));
     }
     match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
         0 => Ok(()),
-        chunks => {
-            Err(Failure::new(Exit::Refused, format_args!("no other live node has {chunks} of the chunks of {node}"))
-                .hint("start the nodes that are down, or mount its old disk again; --force gives these chunks up"))
-        }
+        chunks => Err(Failure::new(
+            FailureKind::Refused,
+            format_args!("no other live node has {chunks} of the chunks of {node}"),
+        )
+        .hint("start the nodes that are down, or mount its old disk again; --force gives these chunks up")),
     }
 }

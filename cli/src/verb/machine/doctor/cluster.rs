@@ -1,17 +1,15 @@
 //! The checks of the service, and of the way to the cluster and back.
 
 use super::{Finding, REPLACE_KEYS, disk, gateway, nodes};
-use crate::command::client_failure::SET_CLOCK;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::machine::directory::{HOST, MachineDirectory};
 use crate::machine::file::MachineFile;
-use crate::machine::network::{self, PORT_DEFAULT};
-use crate::machine::original;
-use crate::view::moment::{span_ms, utc};
+use crate::machine::network::PORT_DEFAULT;
+use crate::machine::{network, original};
 use crate::view::node_list::names;
 use dfs_client::diagnosis::EXPIRY_WARNING;
+use dfs_client::failure::{Failure, FailureKind, SET_CLOCK};
+use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::{Client, ClientError, Identity};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::JOIN_CLOCK_DIFFERENCE_MAX_MS;
@@ -73,7 +71,7 @@ pub async fn check_client(world: &World, cluster: &ClusterArgs, findings: &mut V
             ));
             check_way(world, &client, None, findings).await;
         }
-        Err(failure) if failure.exit == Exit::NotFound && cluster.choice.given().is_none() => {
+        Err(failure) if failure.kind == FailureKind::NotFound && cluster.choice.given().is_none() => {
             findings.push(Finding::ok(
                 "cluster",
                 format_args!(

@@ -2,8 +2,9 @@
 
 use super::Finding;
 use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
-use crate::machine::probe::{self, DiskCondition};
-use crate::view::moment::span;
+use crate::machine::probe;
+use crate::machine::probe::DiskCondition;
+use dfs_client::report::moment::span;
 use dfs_core::id::Role;
 use dfs_core::unit::ByteCount;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! The check of a gateway of this machine. The cluster does not track gateways.
 
 use super::{Finding, REPLACE_KEYS, SEE_LOG};
-use crate::command::failure::{Failure, plain};
 use crate::machine::directory::MachineDirectory;
 use crate::machine::file::{MachineFile, MachineNode};
 use dfs_client::ClientError;
+use dfs_client::failure::{Failure, plain};
 use dfs_core::refusal::Refusal;
 use dfs_nodes::settings::GatewaySettings;
 use dfs_transport::world::World;

@@ -1,9 +1,9 @@
 //! The checks of the nodes: whether those of this machine work, and which others cannot be tried.
 
 use super::{Finding, SEE_LOG};
-use crate::command::failure::Failure;
-use crate::verb::admin::nodes::{role, state};
 use crate::view::node_list::names;
+use dfs_client::failure::Failure;
+use dfs_client::report::words::{member_role, storage_state};
 use dfs_client::{ClientError, ClusterNodes};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::refusal::Refusal;
@@ -46,7 +46,7 @@ fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
             Some(info) if !info.responds() => problem("silent"),
             Some(info) if info.differs => problem("diverged"),
             Some(info) if let Some(fault) = info.fault => problem(fault.word()),
-            Some(info) if !info.votes => warning(role(info)),
+            Some(info) if !info.votes => warning(member_role(info)),
             Some(_) => None,
         };
     }
@@ -56,8 +56,8 @@ fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let is_impaired = info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
     match info.health {
         Health::Alive if !is_impaired && !info.slow => None,
-        Health::Alive | Health::Unknown if !is_impaired => warning(&state(info)),
-        _ => problem(&state(info)),
+        Health::Alive | Health::Unknown if !is_impaired => warning(&storage_state(info)),
+        _ => problem(&storage_state(info)),
     }
 }
 
@@ -65,7 +65,7 @@ fn fault(known: &ClusterNodes, node: NodeName) -> Option<Finding> {
 mod tests {
     use super::super::CheckResult::{self, Problem, Warning};
     use super::*;
-    use crate::verb::admin::nodes::tests::storage_node;
+    use dfs_client::sample::storage_node;
     use dfs_core::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 

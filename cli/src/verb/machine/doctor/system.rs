@@ -1,7 +1,7 @@
 //! The checks of the kernel and the limits.
 
 use super::Finding;
-use crate::command::failure::plain;
+use dfs_client::failure::plain;
 use dfs_core::unit::ByteCount;
 use dfs_transport::world::production::SOCKET_BUFFER_BYTES;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, getsockopt, setsockopt, socket, sockopt};

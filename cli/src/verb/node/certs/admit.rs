@@ -3,12 +3,11 @@
 use super::list::credential_table;
 use super::revoke::find_key;
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::verb::admin::nodes::mode::parse_storage_node;
 use crate::view::node_list::names;
 use crate::view::output::{note, print};
 use clap::Args;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::id::{KeyId, NodeName};
 use dfs_core::refusal::Refusal;
@@ -61,8 +60,11 @@ impl AdmitArgs {
                 Ok(true) => note(format_args!("admitted key {key}")),
                 Ok(false) => note(format_args!("the cluster accepts key {key} already")),
                 Err(ClientError::Refused(Refusal::NotFound) | ClientError::NotFound { .. }) => {
-                    return Err(Failure::new(Exit::NotFound, format_args!("key {key} does not wait for admission"))
-                        .hint("use it once, or name its certificate file or client file"));
+                    return Err(Failure::new(
+                        FailureKind::NotFound,
+                        format_args!("key {key} does not wait for admission"),
+                    )
+                    .hint("use it once, or name its certificate file or client file"));
                 }
                 Err(error) => return Err(error.into()),
             }

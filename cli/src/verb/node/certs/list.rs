@@ -2,14 +2,14 @@
 
 use super::{own_authority, owner, state};
 use crate::command::connect::{ClusterArgs, ClusterChoice};
-use crate::command::failure::Failure;
 use crate::local::certificate::CertificateDirectory;
-use crate::view::moment::utc;
 use crate::view::output::{note, print, print_lines};
 use crate::view::table::Table;
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::failure::Failure;
 use dfs_client::report::CredentialReport;
+use dfs_client::report::moment::utc;
 use dfs_core::wire::metadata::CredentialInfo;
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};

@@ -1,19 +1,18 @@
 //! `certs renew`, `certs rotate` and `certs admin`: what needs the key of an authority.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::command::own_client_file::{self, OwnFileArgs};
-use crate::command::runtime;
+use crate::command::own_client_file::OwnFileArgs;
+use crate::command::{own_client_file, runtime};
 use crate::local::certificate::CertificateDirectory;
 use crate::machine::directory::MachineArgs;
 use crate::machine::recovery_key::RecoveryKey;
 use crate::verb::access::principal_name;
-use crate::view::moment::utc;
 use crate::view::node_list::names;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::report::moment::utc;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;
@@ -116,7 +115,7 @@ impl RenewArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 client.joining().renew().await.map_err(|error| {
-                    Failure::new(Exit::Refused, format_args!("cannot renew the certificate: {error}"))
+                    Failure::new(FailureKind::Refused, format_args!("cannot renew the certificate: {error}"))
                         .hint("ask an administrator for a new invitation or client file")
                 })?;
                 note(format_args!(
@@ -143,7 +142,7 @@ impl RotateArgs {
         let late = late?;
         if !late.is_empty() {
             return Err(Failure::new(
-                Exit::Unavailable,
+                FailureKind::Unavailable,
                 format_args!("the new key is not used by {}, so the old one stays valid", names(&late)),
             )
             .hint("see `dfs-cli status`, and run this again"));
@@ -171,7 +170,7 @@ async fn check_renewable(client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(
-        Exit::Refused,
+        FailureKind::Refused,
         format_args!("this would lock out {}: the cluster does not know their keys", names(&unknown)),
     )
     .hint("run `dfs-cli certs renew --recovery-key FILE` on their machines first; if they are not yours, add --force"))

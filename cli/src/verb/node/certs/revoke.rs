@@ -2,13 +2,14 @@
 
 use super::{own_authority, owner};
 use crate::command::connect::ClusterArgs;
-use crate::command::descent::{self, DescentArgs};
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::certificate::{self, CertificateDirectory};
+use crate::command::descent;
+use crate::command::descent::DescentArgs;
+use crate::local::certificate;
+use crate::local::certificate::CertificateDirectory;
 use crate::view::output::{note, print};
 use clap::Args;
 use dfs_client::Client;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::descent::Ancestor;
 use dfs_core::id::KeyId;
 use dfs_core::wire::metadata::Revoked;
@@ -84,15 +85,18 @@ pub(super) fn find_key(
     }
     if !named.exists() {
         let message = format!("{} is neither a file nor the id of a key, which has 32 digits", named.display());
-        return Err(Failure::new(Exit::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
+        return Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
     }
     let certificate = certificate::inspect(named)?;
     if certificate.is_authority {
-        return Err(Failure::new(Exit::Usage, "the authority cannot be revoked or admitted")
+        return Err(Failure::new(FailureKind::Usage, "the authority cannot be revoked or admitted")
             .hint("create a new one, issue all certificates again and restart all nodes"));
     } else if certificate.domain != client.identity().domain {
-        return Err(Failure::new(Exit::Usage, "the certificate is from another authority than that of this cluster")
-            .hint("choose its cluster with --cluster"));
+        return Err(Failure::new(
+            FailureKind::Usage,
+            "the certificate is from another authority than that of this cluster",
+        )
+        .hint("choose its cluster with --cluster"));
     }
     Ok((certificate.key, Some(certificate)))
 }

@@ -2,13 +2,12 @@
 
 use super::service_disk::ServiceDisk;
 use super::watchdog;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::node_environment;
 use crate::command::runtime::{THREADS_MAX, block_on_with};
 use crate::lab::launcher::follow_faults;
 use crate::view::logging::Repeats;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 use dfs_core::limit::METADATA_THREADS_MAX;
 use dfs_nodes::fault::FaultSwitch;
@@ -36,7 +35,8 @@ pub struct Initialisation {
 /// parent.
 pub fn end_with(parent: i32) -> Result<(), Failure> {
     let requested = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
-    requested.map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot watch the parent process: {cause}")))?;
+    requested
+        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}")))?;
     // The parent may have ended before this request.
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
 }
@@ -70,13 +70,14 @@ pub fn run(
                     Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
                     None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
                 };
-                Failure::new(Exit::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
+                Failure::new(FailureKind::LocalFile, error)
+                    .hint(format_args!("check that its disk is mounted; {advice}"))
             }
-            error => Failure::new(Exit::Failure, error),
+            error => Failure::new(FailureKind::Other, error),
         })?;
         let outcome = tokio::select! {
             () = interrupt.received() => Ok(()),
-            reason = node.ended() => Err(Failure::new(Exit::Failure, reason)),
+            reason = node.ended() => Err(Failure::new(FailureKind::Other, reason)),
             failure = scope.enter(initialise(&node, initialisation)) => Err(failure),
             never = maintain(&node, &scope, disk) => never,
         };
@@ -122,9 +123,9 @@ async fn initialise(node: &Node, initialisation: Option<Initialisation>) -> Fail
                 continue;
             }
             Err(error @ InitialiseError::AlreadyInitialised) => {
-                return Failure::new(Exit::AlreadyExists, error).hint("start it without --init");
+                return Failure::new(FailureKind::AlreadyExists, error).hint("start it without --init");
             }
-            Err(error) => return Failure::new(Exit::Failure, error),
+            Err(error) => return Failure::new(FailureKind::Other, error),
         }
         return std::future::pending().await;
     }

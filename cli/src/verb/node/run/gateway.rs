@@ -1,11 +1,10 @@
 //! The process of an S3 gateway: runs it until a signal arrives or it fails.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use crate::command::interrupt::Interrupt;
 use crate::command::runtime;
 use crate::machine::lock::LockFile;
 use crate::view::logging::Repeats;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_nodes::GatewayNode;
 use dfs_nodes::settings::GatewaySettings;
 
@@ -17,14 +16,14 @@ pub fn run(settings: &GatewaySettings, lock: Option<LockFile>, repeats: Repeats)
         let mut interrupt = Interrupt::listen()?;
         let _reporting = world.scope.spawn(repeats.report()).owned();
         let gateway = GatewayNode::start(&world, settings).await;
-        let mut gateway = gateway.map_err(|error| Failure::new(Exit::Failure, error))?;
+        let mut gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;
         let _held = match &lock {
             Some(lock) => lock.try_acquire().await?,
             None => None,
         };
         let outcome = tokio::select! {
             () = interrupt.received() => Ok(()),
-            error = gateway.failed() => Err(Failure::new(Exit::Failure, error)),
+            error = gateway.failed() => Err(Failure::new(FailureKind::Other, error)),
         };
         match &outcome {
             Ok(()) => tracing::info!("shutting down"),

@@ -1,7 +1,6 @@
 //! The metadata nodes of a new cluster, written as `1=10.0.0.1:7001,2=10.0.0.2:7001`.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::NodeId;
 use dfs_nodes::settings::NodeSettings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +45,7 @@ impl Members {
         let own = settings.advertise.unwrap_or(settings.listen);
         match self.0.get(&settings.node) {
             Some(address) if *address == own || own.port() == 0 => Ok(()),
-            _ => Err(Failure::new(Exit::Usage, "--members lacks this node, or has another address for it")
+            _ => Err(Failure::new(FailureKind::Usage, "--members lacks this node, or has another address for it")
                 .hint(format_args!("add {}={own} to --members", settings.node))),
         }
     }

@@ -1,10 +1,10 @@
 //! The data directory of a node that the service runs: checks its label, and keeps a copy of `machine.toml` in it.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::local::local_file;
 use crate::machine::directory::{FILE, MachineDirectory};
-use crate::machine::label::{self, DiskLabel, MOUNT_ADVICE};
+use crate::machine::label;
+use crate::machine::label::{DiskLabel, MOUNT_ADVICE};
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file;
 use dfs_nodes::Node;
 use dfs_nodes::settings::NodeSettings;
 use dfs_transport::world::Scope;
@@ -35,14 +35,16 @@ impl ServiceDisk {
     /// Takes the lock of the node. Fails while a command removes the node, or an earlier process of it hangs.
     pub async fn lock(&self) -> Result<File, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
-        lock.ok_or_else(|| Failure::new(Exit::Failure, "the node is being removed, or its last process has not ended"))
+        lock.ok_or_else(|| {
+            Failure::new(FailureKind::Other, "the node is being removed, or its last process has not ended")
+        })
     }
 
     /// Fails if the directory is that of another node. Without a label, the cluster still compares the id of the store.
     pub fn check_label(&self) -> Result<(), Failure> {
         let Some(other) = self.found_label().filter(|found| *found != self.label) else { return Ok(()) };
         let message = format!("this is the disk of {}", other.name_beside(self.label));
-        Err(Failure::new(Exit::LocalFile, message).hint(MOUNT_ADVICE))
+        Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
     }
 
     fn found_label(&self) -> Option<DiskLabel> {

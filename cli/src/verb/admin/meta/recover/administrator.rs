@@ -3,15 +3,15 @@
 //! With the recovery key it is a new one by default: a client file on this machine may have been revoked after the backup.
 
 use crate::command::connect::ClusterChoice;
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use crate::command::own_client_file::{self, OwnFileArgs};
+use crate::command::own_client_file;
+use crate::command::own_client_file::OwnFileArgs;
 use crate::machine::directory::MachineDirectory;
 use crate::machine::recovery_key::RecoveryKey;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::ClientError;
 use dfs_client::cluster::ClusterFile;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 use dfs_core::wire::metadata::{KeyHolder, RecoveryAdmin};
 use dfs_nodes::settings::NodeSettings;
@@ -94,7 +94,7 @@ impl Administrator {
         let peer = identity.peer();
         if peer.role != Role::Admin || peer.domain != node.peer().domain {
             let message = format!("{} is not the client file of an administrator of this cluster", path.display());
-            return Err(Failure::new(Exit::Usage, message).hint("name another one with --admin"));
+            return Err(Failure::new(FailureKind::Usage, message).hint("name another one with --admin"));
         }
         let key = file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem));
         let record = RecoveryAdmin { key: identity.key_id(), name: peer.name.clone(), host: None };

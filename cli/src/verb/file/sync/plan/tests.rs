@@ -1,5 +1,5 @@
 use super::*;
-use crate::view::json::tests::file_info;
+use dfs_client::sample::file_info;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
@@ -18,7 +18,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
         };
         let node = match quality {
             "excluded" => Node::Excluded,
-            "unreadable" => Node::Unreadable(Failure::new(Exit::LocalFile, "unreadable")),
+            "unreadable" => Node::Unreadable(Failure::new(FailureKind::LocalFile, "unreadable")),
             "implicit" => Node::Directory(Stamp::default()),
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {

@@ -5,8 +5,9 @@ use super::element::{card, counted, empty, facts, grouped, rounded};
 use super::nodes::{certificate, fill, lag, member_badge, storage_badge};
 use super::tone::Tone;
 use super::{Context, events};
-use crate::view::moment::span_ms;
-use crate::view::node_report::{self, NodeReport};
+use dfs_client::NodeReport;
+use dfs_client::report::moment::span_ms;
+use dfs_client::report::words;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{Decision, Health, MetadataNodeInfo, NodeDescription, NodeMode, StorageNodeInfo};
@@ -125,9 +126,9 @@ fn supervision_tree(node: &NodeDescription) -> Markup {
                 @let restarts = counted(actor.restarts, "restart", "restarts");
                 li {
                     span { (actor.name) }
-                    (if actor.running { Tone::Good } else { Tone::Critical }.badge(node_report::state(actor)))
+                    (if actor.running { Tone::Good } else { Tone::Critical }.badge(words::actor_state(actor)))
                     span.number { @if actor.restarts > 0 { b { (restarts) } } @else { small { (restarts) } } }
-                    @if let Some(failure) = node_report::last_failure(actor) { small { "Failed " (failure) } }
+                    @if let Some(failure) = words::last_failure(actor) { small { "Failed " (failure) } }
                 }
             }
         }

@@ -5,11 +5,11 @@ use super::command::{actions, advice, capitalised, option};
 use super::element::{card, counted, empty, facts, grouped, node_link, pager, table, time};
 use super::nodes::storage_badge;
 use super::tone::Tone;
-use crate::dashboard::chunk_map::{ChunkMap, MappedChunk};
-use crate::dashboard::route::Route;
-use crate::verb::admin::why;
-use crate::verb::file::stat::type_text;
+use crate::chunk_map::{ChunkMap, MappedChunk};
+use crate::route::Route;
 use dfs_client::FileInfo;
+use dfs_client::report::words;
+use dfs_client::report::words::type_text;
 use dfs_core::id::{NodeId, NodeName};
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::unit::ByteCount;
@@ -140,7 +140,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
                 th scope="row" { (node_link(NodeName::storage(*node))) }
                 td.optional { @if let Some(known) = known { (known.location) } }
                 td { @if let Some(known) = known { (storage_badge(known)) } }
-                td.wide { (capitalised(why::verdict_text(*verdict))) }
+                td.wide { (capitalised(words::verdict_text(*verdict))) }
             }
         }
     };
@@ -149,7 +149,7 @@ fn explanation(context: Context<'_>, chunk: &ChunkExplanation) -> Markup {
     let state = html! { "Chunk " (chunk.chunk) " has " (chunk.live) " of " (chunk.replication) " live copies" };
     let more = chunk.nodes.len().saturating_sub(NODES_MAX) as u64;
     let body = html! {
-        (facts([("State", state)].into_iter().chain(waits).chain([("What to do", advice(why::next_for_chunk(chunk)))])))
+        (facts([("State", state)].into_iter().chain(waits).chain([("What to do", advice(words::next_for_chunk(chunk)))])))
         (table("Nodes", &headings, rows))
         @if more > 0 { p.soft { "And " (grouped(more)) " more." } }
     };

@@ -1,9 +1,8 @@
 //! What the dashboard knows about the cluster after one poll.
 
 use super::history::TrafficHistory;
-use crate::view::node_report::NodeReport;
-use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
+use dfs_client::{ClusterNodes, NodeReport};
 use dfs_core::id::NodeId;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{ClusterSummary, DegradedFiles, Event, MetadataNodeInfo, StorageNodeInfo};

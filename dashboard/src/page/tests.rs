@@ -1,16 +1,11 @@
 use super::*;
-use crate::command::command_line::CommandLine;
-use crate::dashboard::chunk_map::{ChunkMap, MappedChunk};
-use crate::dashboard::history::TrafficHistory;
-use crate::dashboard::snapshot::LeaderReport;
-use crate::dashboard::usage_map::UsageMap;
-use crate::verb::admin::nodes::tests::{metadata_node, storage_node};
-use crate::verb::admin::status::tests::summary;
-use crate::view::json::tests::{directory_info, file_info};
-use crate::view::node_report::tests::{no_report, report};
-use clap::Parser;
+use crate::chunk_map::{ChunkMap, MappedChunk};
+use crate::history::TrafficHistory;
+use crate::snapshot::LeaderReport;
+use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
+use dfs_client::sample::{directory_info, file_info, metadata_node, no_report, report, storage_node, summary};
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
 use dfs_core::location::Location;
 use dfs_core::name::FileName;
@@ -147,8 +142,7 @@ fn every_command_to_copy_is_valid() {
         all.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
     assert!(commands.len() > 20, "{commands:?}");
     for command in commands {
-        let error = CommandLine::try_parse_from(command.split(' ')).err();
-        assert!(error.as_ref().is_none_or(|error| !error.use_stderr()), "{command}: {error:?}");
+        assert_eq!(dfs_cli::check_arguments(command.split(' ')), Ok(()), "{command}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Formats and parses times and durations. Times are in UTC.
 
-use dfs_client::report::rfc3339;
-use dfs_core::time::FileTime;
+use crate::report::rfc3339;
+use dfs_core::time::{FileTime, WallTime};
 use dfs_core::unit::{InvalidTime, Milliseconds};
 use std::time::Duration;
 
@@ -39,10 +39,17 @@ pub fn parse_span(text: &str) -> Result<Duration, InvalidSpan> {
 /// Why a text is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSpan {
+    /// It is no duration.
     #[error(transparent)]
     Time(#[from] InvalidTime),
+    /// It is zero.
     #[error("it must be at least 1ms")]
     Zero,
+}
+
+/// Returns how long a certificate remains valid. Zero if it has expired.
+pub fn remaining(not_after: WallTime, now: WallTime) -> Duration {
+    Duration::from_millis(not_after.0.saturating_sub(now.0))
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use super::Context;
 use super::element::{card, counted, empty, grouped, node_link, percent, space_bar, table};
 use super::tone::Tone;
-use crate::dashboard::route::Route;
-use crate::verb::admin::nodes::{role, state};
-use crate::view::leaderless;
-use crate::view::moment::utc;
+use crate::route::Route;
 use dfs_client::diagnosis::EXPIRY_WARNING;
+use dfs_client::report::moment::utc;
+use dfs_client::report::words;
+use dfs_client::report::words::{member_role, storage_state};
 use dfs_core::id::NodeName;
 use dfs_core::time::WallTime;
 use dfs_core::unit::ByteCount;
@@ -40,7 +40,7 @@ pub fn members(context: Context<'_>) -> Markup {
                 td.wrap {
                     @if let Some(known) = known { (member_badge(known)) }
                     @else {
-                        (if own.is_some() { Tone::Notice } else { Tone::Critical }.badge(leaderless::state(member)))
+                        (if own.is_some() { Tone::Notice } else { Tone::Critical }.badge(words::member_state(member)))
                     }
                 }
                 td.number { @if let Some(known) = known { (lag(context, known)) } @else { (unknown()) } }
@@ -79,8 +79,8 @@ pub fn member_badge(node: &MetadataNodeInfo) -> Markup {
     match node {
         _ if !node.responds() => Tone::Critical.badge("no response"),
         _ if node.differs => Tone::Critical.badge("diverged"),
-        _ if node.fault.is_some() || !node.votes => Tone::Warning.badge(role(node)),
-        _ => Tone::Good.badge(role(node)),
+        _ if node.fault.is_some() || !node.votes => Tone::Warning.badge(member_role(node)),
+        _ => Tone::Good.badge(member_role(node)),
     }
 }
 
@@ -127,7 +127,7 @@ fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
             p.troubled {
                 @for node in troubled {
                     @let name = NodeName::storage(node.address.node);
-                    a href=(Route::Node(name)) { (storage_tone(node).badge(format_args!("{name}: {}", state(node)))) }
+                    a href=(Route::Node(name)) { (storage_tone(node).badge(format_args!("{name}: {}", storage_state(node)))) }
                 }
             }
         }
@@ -170,7 +170,7 @@ fn storage_tone(node: &StorageNodeInfo) -> Tone {
 }
 
 pub fn storage_badge(node: &StorageNodeInfo) -> Markup {
-    storage_tone(node).badge(state(node))
+    storage_tone(node).badge(storage_state(node))
 }
 
 /// Shows the part of a node's room for chunks that is used.
@@ -182,7 +182,7 @@ pub fn fill(load: &StorageLoad) -> Markup {
 /// Shows the day on which a certificate expires, with a warning if that is soon.
 pub fn certificate(expires: WallTime, now: WallTime) -> Markup {
     let day = utc(expires).split(' ').next().unwrap_or_default().to_owned();
-    match crate::local::certificate::remaining(expires, now) {
+    match dfs_client::report::moment::remaining(expires, now) {
         left if left.is_zero() => Tone::Critical.badge(format_args!("expired {day}")),
         left if left < EXPIRY_WARNING => Tone::Warning.badge(format_args!("until {day}")),
         _ => html! { "until " (day) },

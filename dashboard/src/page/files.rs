@@ -4,7 +4,7 @@ use super::Context;
 use super::command::{command, option};
 use super::element::{card, counted, empty, grouped, name, pager, parents, rounded, table, time};
 use super::tone::{Icon, Tone};
-use crate::dashboard::route::Route;
+use crate::route::Route;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{DeletedFile, DeletedPage, EntryPage, FileKind, ListEntry, RemovalReason};

@@ -1,8 +1,8 @@
 //! The dashboard: web pages that show a cluster to the person who runs it. See docs/DASHBOARD.md.
 //!
-//! The [`poller`] keeps one [`snapshot`] of the cluster for all browsers. What only one page needs, such as a directory,
-//! is a [`lookup`], which browsers share too. A [`page`] is a pure function of these two. The [`server`] responds to the
-//! requests that [`access`] admits.
+//! The `poller` keeps one `snapshot` of the cluster for all browsers. What only one page needs, such as a directory,
+//! is a `lookup`, which browsers share too. A `page` is a pure function of these two. The `server` responds to the
+//! requests that `access` admits.
 //!
 //! Deliberately absent: requests that change the cluster, the contents of files, scans of the metadata, anything from
 //! another host, and storage. The charts begin when the dashboard starts.
@@ -18,9 +18,8 @@ mod server;
 mod snapshot;
 mod usage_map;
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
 use access::Gate;
+use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, World};
 use lookup::Lookups;
 use poller::Poller;
@@ -61,6 +60,6 @@ impl Dashboard {
             served = axum::serve(listener, self.site.router()).into_future() => served,
             never = self.poller.run() => match never {},
         };
-        served.map_err(|cause| Failure::new(Exit::Failure, format_args!("cannot serve the dashboard: {cause}")))
+        served.map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot serve the dashboard: {cause}")))
     }
 }

@@ -3,9 +3,9 @@
 use super::command::advice;
 use super::element::{bar, card, counted, facts, grouped, rounded, time_of_day};
 use super::tone::Tone;
-use crate::dashboard::route::Route;
-use crate::dashboard::snapshot::LeaderReport;
-use crate::verb::admin::{rebalance, why};
+use crate::route::Route;
+use crate::snapshot::LeaderReport;
+use dfs_client::report::words;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ClusterSummary;
@@ -60,7 +60,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
     }
     for (reason, chunks) in repair.held_back.iter().filter(|(reason, _)| reason.is_stuck()) {
         let waiting = html! {
-            (counted(*chunks, "chunk", "chunks")) ": " (reason) ". " span.soft { (advice(why::way_out(*reason))) }
+            (counted(*chunks, "chunk", "chunks")) ": " (reason) ". " span.soft { (advice(words::way_out(*reason))) }
         };
         rows.push(("Waiting", waiting));
     }
@@ -75,7 +75,7 @@ pub fn progress(report: &LeaderReport) -> Markup {
     let backup = summary.backup_age_ms.map(std::time::Duration::from_millis);
     rows.extend([
         ("Repaired", made),
-        ("Balance", html! { (rebalance::progress(repair.balance)) }),
+        ("Balance", html! { (words::balance_progress(repair.balance)) }),
         (
             "Backup",
             html! { @if let Some(age) = backup { "metadata saved " (rounded(age)) " ago" } @else { "none yet" } },

@@ -2,7 +2,7 @@
 //!
 //! The axes are placed in per cent, and only the lines are stretched. So a chart fits any width, and its text keeps its size.
 
-use crate::dashboard::history::HISTORY_SPAN;
+use crate::history::HISTORY_SPAN;
 use dfs_core::unit::ByteCount;
 use maud::{Markup, html};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::Context;
 use super::element::{card, empty, pager, time};
 use super::tone::Tone;
-use crate::dashboard::route::Route;
+use crate::route::Route;
 use dfs_client::report::EventReport;
 use dfs_core::wire::metadata::{Decision, Event, Health};
 use maud::{Markup, html};

@@ -1,9 +1,8 @@
-//! Converts errors of the client library into failures of a command, with an exit code and advice for the user.
+//! Converts errors of the client library into failures, with advice for the user of `dfs-cli`.
 
-use crate::command::exit::Exit;
-use crate::command::failure::Failure;
-use dfs_client::cluster::ClusterFileError;
-use dfs_client::{ClientError, ErrorKind};
+use crate::cluster::ClusterFileError;
+use crate::failure::{Failure, FailureKind};
+use crate::{ClientError, ErrorKind};
 use dfs_core::health::RefusalCause;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
@@ -12,28 +11,30 @@ use dfs_transport::identity::IdentityError;
 use dfs_transport::peers::CertificateFault;
 use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 
+/// The advice for an invitation that does not work.
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
+/// The advice for clocks that differ.
 pub const SET_CLOCK: &str = "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
-        let exit = match &error {
-            ClientError::ChunkUnreadable { .. } => Exit::Integrity,
-            ClientError::Settings(_) | ClientError::Name(_) => Exit::Usage,
-            ClientError::Refused(Refusal::UnknownNode) => Exit::NotFound,
-            ClientError::Bind(_) | ClientError::Stopped => Exit::Failure,
+        let kind = match &error {
+            ClientError::ChunkUnreadable { .. } => FailureKind::Integrity,
+            ClientError::Settings(_) | ClientError::Name(_) => FailureKind::Usage,
+            ClientError::Refused(Refusal::UnknownNode) => FailureKind::NotFound,
+            ClientError::Bind(_) | ClientError::Stopped => FailureKind::Other,
             other => match other.kind() {
-                ErrorKind::Unavailable => Exit::Unavailable,
-                ErrorKind::NotFound => Exit::NotFound,
-                ErrorKind::AlreadyExists => Exit::AlreadyExists,
-                ErrorKind::Refused | ErrorKind::Storage => Exit::Refused,
-                ErrorKind::Denied => Exit::Denied,
-                ErrorKind::Quota => Exit::QuotaExceeded,
-                ErrorKind::Local => Exit::LocalFile,
-                ErrorKind::Changed => Exit::SourceChanged,
+                ErrorKind::Unavailable => FailureKind::Unavailable,
+                ErrorKind::NotFound => FailureKind::NotFound,
+                ErrorKind::AlreadyExists => FailureKind::AlreadyExists,
+                ErrorKind::Refused | ErrorKind::Storage => FailureKind::Refused,
+                ErrorKind::Denied => FailureKind::Denied,
+                ErrorKind::Quota => FailureKind::QuotaExceeded,
+                ErrorKind::Local => FailureKind::LocalFile,
+                ErrorKind::Changed => FailureKind::SourceChanged,
             },
         };
-        Failure { hint: hint(&error), ..Failure::new(exit, error) }
+        Failure { hint: hint(&error), ..Failure::new(kind, error) }
     }
 }
 
@@ -196,7 +197,7 @@ mod tests {
     #[test]
     fn the_library_says_what_is_wrong_and_the_command_line_what_to_do() {
         let failure = Failure::from(ClientError::NameExists { name: FileName::new("a").unwrap() });
-        assert_eq!((failure.exit, failure.message.as_str()), (Exit::AlreadyExists, "a already exists"));
+        assert_eq!((failure.kind, failure.message.as_str()), (FailureKind::AlreadyExists, "a already exists"));
         assert!(failure.hint.is_some_and(|hint| hint.contains("--overwrite")));
         assert_eq!(Failure::from(ClientError::Stopped).hint, None);
     }

@@ -7,8 +7,7 @@ use super::chunk_map::ChunkMap;
 use super::route::Route;
 use super::snapshot::Snapshot;
 use super::usage_map::UsageMap;
-use crate::view::node_report::{self, NodeReport};
-use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, WallTime, World};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::wire::metadata::{DeletedPage, EntryPage, Health, ListDeleted, ListLevel};
 use parking_lot::Mutex;
@@ -94,7 +93,7 @@ impl Lookups {
         if snapshot.has_leader && node.health == Health::Dead {
             return Some(NodeReport { name, address, description: Err("it sends no heartbeats".to_owned()) });
         }
-        Some(node_report::fetch(&self.client, name, address).await)
+        Some(self.client.admin().node_report(name, address).await)
     }
 
     /// Returns `None` if there is nothing to request, or no leader to ask.

@@ -1,6 +1,6 @@
 //! Finds the storage nodes that hold a part of a file. The work is bounded, whatever the size of the file.
 
-use crate::verb::admin::why::chunk_range;
+use dfs_client::report::words::chunk_range;
 use dfs_client::{Client, ClientError, FileInfo};
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId};
 use dfs_core::limit::{CHUNKS_PER_GROUP, LOCATE_PAGE_MAX};

@@ -1,6 +1,6 @@
 //! Local files: atomic replacement, locks, and opening files that other programs may replace.
 
-use crate::command::failure::Failure;
+use crate::failure::Failure;
 use dfs_core::time::FileTime;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use rustix::io::Errno;
@@ -10,9 +10,9 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Returns the permissions that new files of this process do not get (umask(2)). `main` calls this first, because the
+/// Returns the permissions that new files of this process do not get (umask(2)). Call this before any thread starts, because the
 /// system only returns the umask while changing it, which would affect files that other threads create.
-pub(crate) fn umask() -> u32 {
+pub fn umask() -> u32 {
     static UMASK: LazyLock<u32> = LazyLock::new(|| {
         let umask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
         rustix::process::umask(umask);
@@ -22,7 +22,7 @@ pub(crate) fn umask() -> u32 {
 }
 
 /// Returns the directory part of a path, or `.` if the path has none.
-pub(crate) fn directory_of(path: &Path) -> &Path {
+pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -30,19 +30,19 @@ pub(crate) fn directory_of(path: &Path) -> &Path {
 }
 
 /// Makes the names in a directory durable, if its file system can do that.
-pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
     sync(&File::open(directory)?)
 }
 
 /// Renames a new file to its target in the same directory, durably. Removes the new file if it cannot be renamed.
-pub(crate) fn rename_durably(temporary: &Path, path: &Path) -> io::Result<()> {
+pub fn rename_durably(temporary: &Path, path: &Path) -> io::Result<()> {
     std::fs::rename(temporary, path).inspect_err(|_| drop(std::fs::remove_file(temporary)))?;
     sync_directory(directory_of(path))
 }
 
 /// Sets the modification time of a file without opening it or following a link, if this user may and the file system
 /// can record it.
-pub(crate) fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
+pub fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
     let omit = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
     let time =
         Timespec { tv_sec: nanoseconds.div_euclid(1_000_000_000), tv_nsec: nanoseconds.rem_euclid(1_000_000_000) };
@@ -50,7 +50,7 @@ pub(crate) fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
 }
 
 /// Makes an open file durable. Does nothing for pipes, terminals and directories that cannot be synced.
-pub(crate) fn sync(file: &File) -> io::Result<()> {
+pub fn sync(file: &File) -> io::Result<()> {
     match file.sync_all() {
         Err(cause) if matches!(Errno::from_io_error(&cause), Some(Errno::INVAL | Errno::NOTSUP)) => Ok(()),
         synced => synced,
@@ -62,7 +62,7 @@ const LINKS_MAX: usize = 40;
 
 /// True if a path leads to a device, a named pipe or a socket, or to an open file of a process, such as `/dev/stdout`.
 /// A download writes into such a file and never replaces it.
-pub(crate) fn is_stream(path: &Path) -> bool {
+pub fn is_stream(path: &Path) -> bool {
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(directory) = directory_of(&path).canonicalize() else { return false };
@@ -79,20 +79,20 @@ pub(crate) fn is_stream(path: &Path) -> bool {
 
 /// Opens a stream (see [`is_stream`]) for writing. Opening a named pipe waits for its reader. If the stream is an open
 /// file of a process, what the file already contains is kept.
-pub(crate) fn open_stream(path: &Path) -> io::Result<File> {
+pub fn open_stream(path: &Path) -> io::Result<File> {
     let is_file = path.metadata()?.is_file();
     File::options().write(true).append(is_file).open(path)
 }
 
 /// True if a path leads to the file, pipe or terminal that is the standard output of this process.
-pub(crate) fn is_stdout(path: &Path) -> bool {
+pub fn is_stdout(path: &Path) -> bool {
     let (Ok(found), Ok(stdout)) = (path.metadata(), rustix::fs::fstat(std::io::stdout())) else { return false };
     (found.dev(), found.ino(), found.rdev()) == (stdout.st_dev, stdout.st_ino, stdout.st_rdev)
 }
 
 /// What to do if the path of a file to open is a symbolic link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Links {
+pub enum Links {
     /// Open the file that the symbolic link points to.
     Followed,
     /// Fail if the path is a symbolic link.
@@ -100,7 +100,7 @@ pub(crate) enum Links {
 }
 
 /// Returns options to open a file for reading. Opening a named pipe does not wait until a program writes to the pipe.
-pub(crate) fn to_read(links: Links) -> OpenOptions {
+pub fn to_read(links: Links) -> OpenOptions {
     let flags = match links {
         Links::Followed => OFlags::NONBLOCK,
         Links::Refused => OFlags::NONBLOCK | OFlags::NOFOLLOW,
@@ -112,12 +112,12 @@ pub(crate) fn to_read(links: Links) -> OpenOptions {
 
 /// Locks an open file exclusively. Returns false if another process holds the lock, or if `path` no longer refers to
 /// the file: the previous holder of the lock may have renamed or deleted it.
-pub(crate) fn try_lock(file: &File, path: &Path) -> bool {
+pub fn try_lock(file: &File, path: &Path) -> bool {
     file.try_lock().is_ok() && is_named(file, path)
 }
 
 /// Returns true if `path` refers to this open file, and not to another one that has replaced it.
-pub(crate) fn is_named(file: &File, path: &Path) -> bool {
+pub fn is_named(file: &File, path: &Path) -> bool {
     let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
     let is_named = || Some(identity(file.metadata().ok()?) == identity(path.symlink_metadata().ok()?));
     is_named() == Some(true)
@@ -142,19 +142,10 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
+    use crate::sample::names;
     use std::os::unix::fs::PermissionsExt;
-
-    /// Returns the names of all entries in a directory, sorted.
-    pub(crate) fn names(directory: &Path) -> Vec<String> {
-        let mut names: Vec<String> = std::fs::read_dir(directory)
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
-            .collect();
-        names.sort();
-        names
-    }
 
     #[test]
     fn streams_are_recognised_through_links() {

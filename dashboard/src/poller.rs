@@ -5,10 +5,8 @@
 
 use super::history::TrafficHistory;
 use super::snapshot::{LeaderReport, Snapshot};
-use crate::view::leaderless::Leaderless;
-use crate::view::node_report::{self, NodeReport};
 use dfs_client::diagnosis::Diagnosis;
-use dfs_client::{Client, ClientError, MemberDescriptions, World};
+use dfs_client::{Client, ClientError, MemberDescriptions, NodeReport, World};
 use dfs_core::id::NodeName;
 use dfs_core::limit::EVENTS_KEPT_MAX;
 use dfs_core::refusal::Refusal;
@@ -129,7 +127,7 @@ async fn degraded_files(client: &Client, summary: &ClusterSummary) -> Option<Deg
 /// Asks the metadata nodes what they know. `error` is that of the request to the leader.
 async fn without_leader(client: &Client, error: &ClientError, last: Option<&Snapshot>) -> (Diagnosis, Vec<NodeReport>) {
     let is_outage = matches!(error, ClientError::Unavailable { .. });
-    let Some(leaderless) = (if is_outage { Leaderless::fetch(client).await } else { None }) else {
+    let Some(leaderless) = (if is_outage { client.admin().leaderless().await } else { None }) else {
         let known = last.iter().flat_map(|last| &last.members);
         let addresses = known.map(|member| NodeAddress { node: member.name.id, address: member.address });
         return (Diagnosis::unreachable(error), describe(client, addresses).await);
@@ -138,5 +136,5 @@ async fn without_leader(client: &Client, error: &ClientError, last: Option<&Snap
 }
 
 async fn describe(client: &Client, members: impl Iterator<Item = NodeAddress>) -> Vec<NodeReport> {
-    join_all(members.map(|member| node_report::fetch(client, NodeName::metadata(member.node), member.address))).await
+    join_all(members.map(|member| client.admin().node_report(NodeName::metadata(member.node), member.address))).await
 }

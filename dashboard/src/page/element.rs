@@ -1,8 +1,8 @@
 //! The elements from which pages are built.
 
 use super::tone::Tone;
-use crate::dashboard::route::Route;
-use crate::view::moment::{span, utc};
+use crate::route::Route;
+use dfs_client::report::moment::{span, utc};
 use dfs_client::report::rfc3339;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;

@@ -1,0 +1,135 @@
+//! Short descriptions of nodes, chunks and files, which the command line and the dashboard share.
+
+use super::moment::span_ms;
+use crate::NodeReport;
+use dfs_core::id::ChunkIndex;
+use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, WaitReason};
+use dfs_core::unit::{ByteCount, count};
+use dfs_core::wire::metadata::{
+    ActorInfo, ExplainChunks, Extent, FileType, MetadataNodeInfo, NodeMode, StorageNodeInfo,
+};
+use rustix::fs::{major, minor};
+
+/// Returns the chunks that an extent uses.
+pub fn chunk_range(extent: &Extent) -> ExplainChunks {
+    let index = |byte: u64| ChunkIndex(u32::try_from(byte / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
+    ExplainChunks { blob: extent.blob, first: index(extent.from), last: index(extent.from + extent.length - 1) }
+}
+
+/// Returns what to do about a chunk.
+pub fn next_for_chunk(told: &ChunkExplanation) -> &'static str {
+    match told.waits {
+        Some(why) => way_out(why),
+        None if told.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
+        None if told.live > told.replication.into() => "surplus copies are deleted when all were read back",
+        None => "nothing to do",
+    }
+}
+
+/// Says why a node has a copy of a chunk, or does not get one.
+pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
+    match verdict {
+        NodeVerdict::Verified => "has a copy, and has read it back",
+        NodeVerdict::Holds => "has a copy",
+        NodeVerdict::Bad => "had the last copy, which is damaged or missing",
+        NodeVerdict::StoreLost => "had a copy on a disk that was replaced",
+        NodeVerdict::Receives => "is getting a copy",
+        NodeVerdict::Free => "could take a copy",
+        NodeVerdict::SameDomain => "not chosen: it shares a failure domain with a copy",
+        NodeVerdict::Failed => "not chosen: it has failed with this chunk in the last minute",
+        NodeVerdict::NoRoom => "not chosen: its disk is full or has failed",
+        NodeVerdict::Unusable => "not chosen in this state",
+    }
+}
+
+/// Returns what ends a wait of repair.
+pub fn way_out(why: WaitReason) -> &'static str {
+    match why {
+        WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
+        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
+        WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
+        WaitReason::NoTarget => "start or add a storage node, or make room on one",
+        WaitReason::HostAwaited | WaitReason::HostsTooFull => {
+            "start or add a host, or make room on the one without a copy"
+        }
+        WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
+        WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
+            "wait, or raise the setting repair_share"
+        }
+        WaitReason::Listening | WaitReason::UploadUnderWay | WaitReason::LeftToPrimary | WaitReason::UnderWay => {
+            "wait; repair needs no help"
+        }
+    }
+}
+
+/// Describes the state of rebalancing.
+pub fn balance_progress(BalanceSummary { state, moves, bytes }: BalanceSummary) -> String {
+    match moves {
+        0 => state.word().to_owned(),
+        _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
+    }
+}
+
+/// Returns the member_role of a metadata node in Raft, or its fault.
+pub fn member_role(node: &MetadataNodeInfo) -> &'static str {
+    match node.fault {
+        _ if node.leads => "leader",
+        Some(fault) => fault.word(),
+        None if node.votes => "follower",
+        None => "catching up",
+    }
+}
+
+/// Describes the health and the mode of a storage node.
+pub fn storage_state(node: &StorageNodeInfo) -> String {
+    let read_only = match node.load {
+        Some(load) if load.disk_hangs => ", disk hangs",
+        Some(load) if load.refuses_chunks => ", read-only",
+        _ => "",
+    };
+    let slow = if node.unreachable.is_some() {
+        ", unreachable"
+    } else if node.slow {
+        ", slow"
+    } else {
+        ""
+    };
+    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
+    format!("{}{mode}{read_only}{slow}", node.health)
+}
+
+/// Names a type of file.
+pub fn type_text(file_type: FileType) -> String {
+    match file_type {
+        FileType::Regular => "regular file".to_owned(),
+        FileType::Symlink => "symbolic link".to_owned(),
+        FileType::Fifo => "named pipe".to_owned(),
+        FileType::Socket => "socket".to_owned(),
+        FileType::CharacterDevice(device) => format!("character device {}, {}", major(device), minor(device)),
+        FileType::BlockDevice(device) => format!("block device {}, {}", major(device), minor(device)),
+    }
+}
+
+/// Says whether an actor runs.
+pub fn actor_state(actor: &ActorInfo) -> &'static str {
+    if actor.running { "running" } else { "stopped" }
+}
+
+/// Describes when and why an actor (a restartable component of a node) last failed, such as `12.3 s ago: disk full`.
+/// Returns `None` if it has not failed.
+pub fn last_failure(actor: &ActorInfo) -> Option<String> {
+    let failure = actor.last_failure.as_ref()?;
+    Some(format!("{} ago: {}", span_ms(failure.ago_ms), failure.reason))
+}
+
+/// Describes what a metadata node says about itself.
+pub fn member_state(member: &NodeReport) -> String {
+    match &member.description {
+        Ok(description) => {
+            let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
+            let fault = description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
+        }
+        Err(_) => "no response".to_owned(),
+    }
+}

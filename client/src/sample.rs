@@ -1,0 +1,220 @@
+//! Replies of a cluster and other helpers, for the tests of the crates that use this one.
+
+#![allow(missing_docs)]
+
+use crate::NodeReport;
+use dfs_core::build::{Build, GitCommit, Version};
+use dfs_core::capacity::UsableSpace;
+use dfs_core::id::{
+    BlobNumber, ClusterId, CommitNumber, Incarnation, InodeId, NodeId, NodeName, OperationId, Role, StoreId,
+};
+use dfs_core::liveness::{HealthCause, HealthChange};
+use dfs_core::name::FileName;
+use dfs_core::repair::RepairSummary;
+use dfs_core::time::{ClusterTime, FileTime, WallTime};
+use dfs_core::unit::ChunkSize;
+use dfs_core::wire::metadata::*;
+
+/// Returns a file with the revision `7@230`, whose bytes are the blob 12.
+pub fn file_info(name: &str, size: u64) -> FileInfo {
+    FileInfo {
+        inode: InodeId(7),
+        name: FileName::new(name).unwrap(),
+        commit: CommitNumber(230),
+        size,
+        chunk_size: ChunkSize::default(),
+        replication: 3,
+        attributes: WallTime(0).into(),
+        changed: FileTime(1_000_000_000),
+        links: 1,
+        blob: Some(BlobNumber(12)),
+        extents: 0,
+        data_bytes: size,
+        stored_bytes: size,
+        extended: ExtendedAttributes::default(),
+    }
+}
+
+/// Returns a directory with this number of entries.
+pub fn directory_info(name: &str, entries: u64) -> DirectoryInfo {
+    DirectoryInfo {
+        inode: InodeId(5),
+        parent: InodeId::ROOT,
+        name: FileName::new(name).unwrap(),
+        entries,
+        subdirectories: 0,
+        is_kept: true,
+        attributes: WallTime(0).into(),
+        changed: FileTime(0),
+        extended: ExtendedAttributes::default(),
+    }
+}
+
+/// Returns an item of the trash that was removed 250 seconds ago.
+pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
+    DeletedFile { entry, operation: OperationId(99), number: 1, reason, removed_ms: 250_000, left_ms: 3_600_000 }
+}
+
+/// Returns the report of a node with one actor that has been restarted.
+pub fn report(name: &str) -> NodeReport {
+    let name: NodeName = name.parse().unwrap();
+    let failure = ActorFailure { ago_ms: 61_000, reason: "disk full".to_owned() };
+    let actor = ActorInfo { name: "RaftActor".to_owned(), running: true, restarts: 2, last_failure: Some(failure) };
+    let description = NodeDescription {
+        issuer: None,
+        cluster: None,
+        requests: Vec::new(),
+        certificate_expires: dfs_core::time::WallTime(0),
+        role: name.role,
+        node: name.id,
+        build: dfs_core::build::Build::default(),
+        ready: true,
+        votes: (name.role == Role::Metadata).then_some(true),
+        fault: None,
+        actor_restarts: 2,
+        uptime_ms: 5_000,
+        actors: vec![actor],
+        process: Some(ProcessUsage { cpu_ms: 100, resident_bytes: 1 << 20, resident_peak_bytes: 2 << 20 }),
+        work: NodeWork {
+            received_bytes: 0,
+            sent_bytes: 1000,
+            syncs: 10,
+            log_index: (name.role == Role::Metadata).then_some(7),
+        },
+        metrics: Some("127.0.0.1:7001".parse().unwrap()),
+    };
+    NodeReport { name, address: "127.0.0.1:7001".parse().unwrap(), description: Ok(description) }
+}
+
+/// Returns the report of a node that does not respond.
+pub fn no_report(name: &str) -> NodeReport {
+    NodeReport { description: Err("no response".to_owned()), ..report(name) }
+}
+
+pub fn metadata_node(node: u64, leads: bool, silent_ms: Option<u64>) -> MetadataNodeInfo {
+    MetadataNodeInfo {
+        address: address(node),
+        leads,
+        term: 1,
+        matched: None,
+        silent_ms,
+        votes: true,
+        differs: false,
+        fault: None,
+    }
+}
+
+/// Returns a storage node that has not sent a heartbeat to the leader yet.
+pub fn storage_node(node: u64) -> StorageNodeInfo {
+    StorageNodeInfo {
+        location: Default::default(),
+        address: address(node),
+        incarnation: Incarnation(4),
+        store: StoreId(1),
+        build: Build { version: Version([1, 2, 3]), commit: GitCommit::parse("8d6aba2c31"), ..Build::default() },
+        health: Health::Unknown,
+        mode: NodeMode::Active,
+        silent_ms: None,
+        load: None,
+        slow_for: Vec::new(),
+        slow: false,
+        unreachable: None,
+    }
+}
+
+pub fn summary() -> ClusterSummary {
+    let at = |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
+    let silent = MetadataNodeInfo {
+        address: at(3, 7003),
+        leads: false,
+        term: 3,
+        matched: None,
+        silent_ms: Some(9_000),
+        votes: true,
+        differs: false,
+        fault: None,
+    };
+    let differing = MetadataNodeInfo { address: at(1, 7001), silent_ms: Some(10), differs: true, ..silent.clone() };
+    let died = HealthChange {
+        at: ClusterTime(51_000),
+        from: Health::Suspect,
+        to: Health::Dead,
+        cause: HealthCause::Silence { silent_ms: 30_100 },
+    };
+    let dead = UnhealthyNode {
+        unreachable: None,
+        mode: NodeMode::Active,
+        address: at(2, 7102),
+        health: Health::Dead,
+        changed: Some(died),
+        silent_ms: Some(40_100),
+        refuses_chunks: false,
+        slow: false,
+    };
+    let full = UnhealthyNode {
+        unreachable: None,
+        mode: NodeMode::Active,
+        address: at(4, 7104),
+        health: Health::Alive,
+        changed: None,
+        silent_ms: Some(300),
+        refuses_chunks: true,
+        slow: true,
+    };
+    ClusterSummary {
+        level: Default::default(),
+        domains: Default::default(),
+        cluster: ClusterId(1),
+        problems: Vec::new(),
+        history: Default::default(),
+        unknown_chunks: 0,
+        unknown_bytes: 0,
+        leader: at(2, 7002),
+        term: 3,
+        applied: 4,
+        cluster_time: ClusterTime(61_000),
+        backups: 3,
+        backup_age_ms: Some(720_000),
+        metadata_nodes: 3,
+        metadata_responding: 2,
+        metadata_troubled: vec![silent, differing],
+        restorable_bytes: 3 << 20,
+        delete_grace_ms: 24 * 3_600_000,
+        pending_deletion_bytes: 1 << 20,
+        freeing_waits: None,
+        storage_nodes: 4,
+        storage_alive: 1,
+        storage_suspect: 1,
+        storage_dead: 1,
+        storage_troubled: vec![dead, full],
+        storage_troubled_more: 7,
+        files: 5,
+        chunks: 20,
+        traffic: Default::default(),
+        file_bytes: 6 << 20,
+        open_uploads: 0,
+        usable: UsableSpace {
+            free_bytes: 1 << 20,
+            total_bytes: 3 << 20,
+            stranded_bytes: 1 << 29,
+            limited_by: vec![NodeId(2)],
+        },
+        capacity_bytes: 2 << 30,
+        available_bytes: 1 << 30,
+        replication: 3,
+        pending_copies: 17,
+        repair: RepairSummary::default(),
+    }
+}
+
+pub fn address(node: u64) -> NodeAddress {
+    NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7102).into() }
+}
+
+/// Returns the sorted names in a local directory.
+pub fn names(directory: &std::path::Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).expect("the directory is readable").flatten();
+    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}

@@ -1,7 +1,9 @@
 //! Local files: atomic replacement, locks, and opening files that other programs may replace.
 
 use crate::failure::Failure;
+use crate::failure::FailureKind;
 use dfs_core::time::FileTime;
+use dfs_transport::world::World;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use rustix::io::Errno;
 use std::fs::{File, Metadata, OpenOptions};
@@ -139,6 +141,14 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
         sync_directory(directory_of(path))
     };
     write().map_err(|cause| Failure::local_file("write", path, &cause))
+}
+
+/// Runs work that blocks on another thread. Fails if the command ends first.
+pub async fn blocking<T: Send + 'static>(
+    world: &World,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    world.scope.blocking(work).await.map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
 }
 
 #[cfg(test)]

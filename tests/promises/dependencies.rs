@@ -15,8 +15,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-mount", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-nodes", &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"]),
-    ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes"]),
-    ("dfs-cli", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes", "dfs-dashboard"]),
+    ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
+    ("dfs-transfer", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
+    (
+        "dfs-cli",
+        &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount", "dfs-nodes", "dfs-dashboard", "dfs-transfer"],
+    ),
     (
         "dfs-sim",
         &[

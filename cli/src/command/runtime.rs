@@ -64,14 +64,6 @@ pub fn run_with_client<T>(
     })
 }
 
-/// Runs work that blocks on another thread. Fails if the command ends first.
-pub async fn blocking<T: Send + 'static>(
-    world: &World,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Failure> {
-    world.scope.blocking(work).await.map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
-}
-
 /// Stops this process from getting huge pages. The allocator asks for them because they save CPU time. A process
 /// with many threads or large caches would need much more memory.
 pub fn avoid_huge_pages() {

@@ -8,9 +8,7 @@ mod journal;
 
 use crate::command::runtime::run_interruptible;
 use crate::lab::launcher::{DEV_USER, Launcher, ReadyCluster, RequestedShape};
-use crate::local::part_file::PartFile;
 use crate::s3::{Connection, Request};
-use crate::verb::file::download::download_file;
 use crate::verb::file::upload::{base_name, open};
 use crate::view::output::note;
 use crate::view::progress::{ProgressDisplay, summary};
@@ -21,6 +19,7 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::{BucketAcl, CreateBucket};
+use dfs_transfer::{PartFile, download_file};
 use dfs_transport::world::World;
 use journal::Journal;
 use sha2::{Digest as _, Sha256};

@@ -11,6 +11,7 @@ use dfs_client::{AlreadyStored, Progress};
 use dfs_core::id::ChunkIndex;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::UploadDifference;
+use dfs_transfer::{Event, FileProgress, TreeSize};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use line::{Position, Share};
 use parking_lot::Mutex;
@@ -210,24 +211,26 @@ impl TransferState {
     }
 }
 
-/// The number and the total size of the files below a directory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TreeSize {
-    pub files: u64,
-    pub bytes: u64,
-}
-
-impl TreeSize {
-    pub fn add_file(&mut self, bytes: u64) {
-        *self = TreeSize { files: self.files + 1, bytes: self.bytes.saturating_add(bytes) };
-    }
-}
-
 /// Shows the progress of many transfers together.
 #[derive(Debug)]
 pub struct SharedProgress(ProgressDisplay);
 
 impl SharedProgress {
+    /// Shows an event that is not about results.
+    pub fn show(&self, event: Event<'_>) {
+        match event {
+            Event::Planned(size) => self.0.state.lock().expect(size),
+            Event::ReplacedDirectory(name, files) => {
+                let files = count(files, "file", "files");
+                self.warn(format_args!("deleted the directory {name} with {files}, because it is a file now"));
+            }
+            Event::TooManyHardLinks(limit) => {
+                self.warn(format_args!("more than {limit} files have hard links; some became copies"))
+            }
+            Event::Done(_) | Event::Unchanged(_) | Event::Spared(_) => {}
+        }
+    }
+
     pub fn new(verb: &'static str, name: &str, quiet: bool) -> SharedProgress {
         let display = ProgressDisplay::new(verb, name, quiet);
         display.started(None);
@@ -257,19 +260,14 @@ impl SharedProgress {
         }
     }
 
-    /// Sets the total that is shown.
-    pub fn expect(&self, size: TreeSize) {
-        self.0.state.lock().expect(size);
-    }
-
     /// Prints why a file failed, above the bar. This is also printed if the progress is not.
     pub fn warn(&self, text: std::fmt::Arguments<'_>) {
         if self.is_quiet() { note(text) } else { self.0.remark(text) }
     }
 
     /// Adds a file to the transfers that are shown together.
-    pub fn file(&self) -> FileProgress<'_> {
-        FileProgress { shared: self, resumed: AtomicU64::new(0), bytes: AtomicU64::new(0) }
+    pub fn file(&self) -> ShareOfFile<'_> {
+        ShareOfFile { shared: self, resumed: AtomicU64::new(0), bytes: AtomicU64::new(0) }
     }
 
     pub fn is_quiet(&self) -> bool {
@@ -289,15 +287,15 @@ impl SharedProgress {
 
 /// The progress of one file in a [`SharedProgress`].
 #[derive(Debug)]
-pub struct FileProgress<'a> {
+pub struct ShareOfFile<'a> {
     shared: &'a SharedProgress,
     resumed: AtomicU64,
     bytes: AtomicU64,
 }
 
-impl FileProgress<'_> {
+impl FileProgress for ShareOfFile<'_> {
     /// Counts the file and all its `size` bytes as done, whatever its result.
-    pub fn end(&self, size: u64) {
+    fn end(&self, size: u64) {
         let mut state = self.shared.0.state.lock();
         state.files.get_or_insert_default().done += 1;
         state.skipped_bytes =
@@ -306,12 +304,12 @@ impl FileProgress<'_> {
     }
 
     /// Returns how many bytes of an interrupted upload were not sent again.
-    pub fn resumed_bytes(&self) -> u64 {
+    fn resumed_bytes(&self) -> u64 {
         self.resumed.load(Ordering::Relaxed)
     }
 }
 
-impl Progress for FileProgress<'_> {
+impl Progress for ShareOfFile<'_> {
     fn started(&self, _: Option<u64>) {}
 
     fn advanced(&self, bytes: u64) {

@@ -3,56 +3,18 @@
 use crate::view::output::{JsonLines, note};
 use crate::view::progress::SharedProgress;
 use crate::view::table::count;
-use dfs_client::NameBytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::{TransferReport, TransferTotalsReport};
+use dfs_client::{FileInfo, NameBytes};
 use dfs_core::id::InodeId;
 use dfs_core::name::FileName;
+use dfs_core::unit::ByteCount;
+use dfs_transfer::{Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransferOutcome {
-    Uploaded,
-    Downloaded,
-    /// Every byte of the file was read and checked, but not saved.
-    Verified,
-    /// Nothing was transferred, because the same file already exists at the target.
-    Unchanged,
-    /// Nothing was transferred, because the name is a hard link to a file that has another name in the directory.
-    Linked,
-    /// The file is a symbolic link that points outside of the directory, and was not restored.
-    SkippedLink,
-    /// The file is a device node, and was not created.
-    SkippedDevice,
-}
-
-impl TransferOutcome {
-    pub fn word(self) -> &'static str {
-        match self {
-            TransferOutcome::Uploaded => "uploaded",
-            TransferOutcome::Downloaded => "downloaded",
-            TransferOutcome::Verified => "verified",
-            TransferOutcome::Unchanged => "unchanged",
-            TransferOutcome::Linked => "linked",
-            TransferOutcome::SkippedLink | TransferOutcome::SkippedDevice => "skipped",
-        }
-    }
-}
-
-/// The result of a successful upload or download.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Transferred {
-    pub outcome: TransferOutcome,
-    /// Number of bytes that an interrupted earlier run had already transferred.
-    pub resumed_bytes: u64,
-}
-
-impl From<TransferOutcome> for Transferred {
-    fn from(outcome: TransferOutcome) -> Transferred {
-        Transferred { outcome, resumed_bytes: 0 }
-    }
-}
 
 /// The result of uploading or downloading one file. Unknown details are absent.
 #[derive(Clone, Copy, Debug)]
@@ -66,10 +28,16 @@ pub struct FileResult<'a> {
 }
 
 impl FileResult<'_> {
-    /// Returns the form for programs.
-    pub fn report(&self) -> TransferReport {
+    /// Returns the form for programs. `goal` is the word for success, such as `uploaded`.
+    pub fn report(&self, goal: &'static str) -> TransferReport {
         TransferReport {
-            outcome: self.result.as_ref().map_or("failed", |transferred| transferred.outcome.word()),
+            outcome: match self.result.as_ref().map(|done| done.outcome) {
+                Ok(Outcome::Unchanged) => "unchanged",
+                Ok(Outcome::Linked) => "linked",
+                Ok(Outcome::SkippedLink | Outcome::SkippedDevice) => "skipped",
+                Ok(_) => goal,
+                Err(_) => "failed",
+            },
             name: self.name.cloned(),
             path: self.path.map(|path| NameBytes::from(path.as_os_str()).to_string()),
             id: self.id,
@@ -84,9 +52,8 @@ impl FileResult<'_> {
 /// totals, even after an interruption.
 #[derive(Debug)]
 pub struct TransferTotals {
-    /// Outcome of each successful transfer, unless the file is [`Unchanged`](TransferOutcome::Unchanged). Used in
-    /// messages.
-    goal: TransferOutcome,
+    /// The word for success, such as `uploaded`.
+    goal: &'static str,
     /// Prints one JSON value per line. Absent without `--json`.
     lines: Option<JsonLines>,
     done: u64,
@@ -100,7 +67,7 @@ pub struct TransferTotals {
 }
 
 impl TransferTotals {
-    pub fn new(goal: TransferOutcome, json: bool) -> TransferTotals {
+    pub fn new(goal: &'static str, json: bool) -> TransferTotals {
         TransferTotals {
             goal,
             lines: json.then(JsonLines::default),
@@ -117,10 +84,10 @@ impl TransferTotals {
 
     pub fn add(&mut self, file: &FileResult<'_>) {
         match file.result {
-            Ok(Transferred { outcome: TransferOutcome::Unchanged, .. }) => self.unchanged += 1,
-            Ok(Transferred { outcome: TransferOutcome::SkippedLink, .. }) => self.skipped_links += 1,
-            Ok(Transferred { outcome: TransferOutcome::SkippedDevice, .. }) => self.skipped_devices += 1,
-            Ok(Transferred { outcome: TransferOutcome::Linked, .. }) => self.done += 1,
+            Ok(Transferred { outcome: Outcome::Unchanged, .. }) => self.unchanged += 1,
+            Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => self.skipped_links += 1,
+            Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => self.skipped_devices += 1,
+            Ok(Transferred { outcome: Outcome::Linked, .. }) => self.done += 1,
             Ok(transferred) => {
                 self.done += 1;
                 self.bytes += file.bytes.unwrap_or(0);
@@ -132,7 +99,7 @@ impl TransferTotals {
             }
         }
         if let Some(lines) = &mut self.lines {
-            lines.print(&file.report());
+            lines.print(&file.report(self.goal));
         }
     }
 
@@ -148,7 +115,7 @@ impl TransferTotals {
     pub fn conclude(mut self, progress: &SharedProgress, stopped: Option<Failure>) -> Result<(), Failure> {
         progress.clear();
         if self.done > 0 || self.is_empty() && stopped.is_none() {
-            progress.finish(&format!("{} {} below", self.goal.word(), count(self.done, "file", "files")));
+            progress.finish(&format!("{} {} below", self.goal, count(self.done, "file", "files")));
         }
         if self.unchanged > 0 && !progress.is_quiet() {
             note(format_args!("skipped {} without changes", count(self.unchanged, "file", "files")));
@@ -193,7 +160,7 @@ impl TransferTotals {
             _ => FailureKind::Other,
         };
         let all = self.files();
-        let message = format!("{} of {all} files were not {}", self.failed, self.goal.word());
+        let message = format!("{} of {all} files were not {}", self.failed, self.goal);
         Err(Failure::new(kind, message).hint("the reasons are listed above"))
     }
 }
@@ -204,18 +171,76 @@ impl Drop for TransferTotals {
     }
 }
 
+/// Shows the upload or download of a tree.
+#[derive(Debug)]
+pub struct TreeView<'a> {
+    pub progress: SharedProgress,
+    pub totals: RefCell<TransferTotals>,
+    /// The local directory, unless files are only verified.
+    pub root: Option<&'a Path>,
+    /// What the names in the cluster begin with.
+    pub prefix: NameBytes,
+    pub is_upload: bool,
+}
+
+impl SaveObserver for TreeView<'_> {
+    fn resuming(&self, file: &FileInfo, bytes: u64) {
+        if !self.progress.is_quiet() {
+            note_resuming(file, bytes);
+        }
+    }
+}
+
+impl Observer for TreeView<'_> {
+    fn report(&self, event: Event<'_>) {
+        match event {
+            Event::Done(PathResult { result: Ok(Transferred { outcome: Outcome::Created, .. }), .. }) => {}
+            Event::Done(PathResult { path, id, bytes, result }) => {
+                let whole = NameBytes::concat(&[&self.prefix, path]);
+                let path = self.root.map(|root| root.join(OsStr::from_bytes(path.without_slash())));
+                let (name, path, mut totals) =
+                    (FileName::new(whole.without_slash()).ok(), path.as_deref(), self.totals.borrow_mut());
+                if let Err(failure) = result {
+                    let shown = path
+                        .filter(|_| self.is_upload)
+                        .map_or_else(|| whole.to_string(), |path| path.display().to_string());
+                    self.progress.warn(format_args!("not {}: {shown}: {failure}", totals.goal));
+                }
+                totals.add(&FileResult { name: name.as_ref(), path, id, bytes, result });
+            }
+            // The command counts the whole source itself.
+            Event::Planned(_) => {}
+            other => self.progress.show(other),
+        }
+    }
+
+    fn begin_file(&self) -> Box<dyn FileProgress + '_> {
+        Box::new(self.progress.file())
+    }
+}
+
+/// Says that a download resumes after `bytes`.
+pub fn note_resuming(file: &FileInfo, bytes: u64) {
+    note(format_args!(
+        "resuming {}: {} of {} are already downloaded",
+        file.name,
+        ByteCount(bytes),
+        ByteCount(file.size)
+    ));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::view::json::tests::value;
 
     fn totals(kinds: &[FailureKind]) -> TransferTotals {
-        let mut totals = TransferTotals::new(TransferOutcome::Downloaded, false);
+        let mut totals = TransferTotals::new("uploaded", false);
         let mut add = |result: Result<Transferred, Failure>| {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &result });
         };
-        add(Ok(Transferred { outcome: TransferOutcome::Downloaded, resumed_bytes: 2 }));
-        add(Ok(Transferred { outcome: TransferOutcome::Unchanged, resumed_bytes: 0 }));
+        add(Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 2 }));
+        add(Ok(Transferred { outcome: Outcome::Unchanged, resumed_bytes: 0 }));
         kinds.iter().for_each(|kind| add(Err(Failure::new(*kind, "broken"))));
         totals
     }
@@ -231,13 +256,13 @@ mod tests {
         let stopped =
             totals(&[FailureKind::Integrity]).conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
-        assert!(TransferTotals::new(TransferOutcome::Uploaded, false).is_empty() && !totals(&[]).is_empty());
+        assert!(TransferTotals::new("uploaded", false).is_empty() && !totals(&[]).is_empty());
     }
 
     #[test]
     fn hard_links_and_skipped_files_add_no_bytes() {
         let mut totals = totals(&[]);
-        for outcome in [TransferOutcome::Linked, TransferOutcome::SkippedLink, TransferOutcome::SkippedDevice] {
+        for outcome in [Outcome::Linked, Outcome::SkippedLink, Outcome::SkippedDevice] {
             totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &Ok(outcome.into()) });
         }
         let json = value(&totals.report(None));
@@ -248,9 +273,9 @@ mod tests {
     fn a_file_is_printed_with_its_outcome_and_its_error() {
         let name = FileName::new("a/b").unwrap();
         let printed = |result: &Result<Transferred, Failure>| {
-            value(&FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.report())
+            value(&FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.report("uploaded"))
         };
-        let uploaded = printed(&Ok(Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes: 1 }));
+        let uploaded = printed(&Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 1 }));
         assert!(uploaded["outcome"] == "uploaded" && uploaded["error"].is_null(), "{uploaded}");
         let failed = printed(&Err(Failure::new(FailureKind::NotFound, "none")));
         assert!(failed["outcome"] == "failed" && failed["error"] == "none", "{failed}");

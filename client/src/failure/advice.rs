@@ -4,6 +4,7 @@ use crate::cluster::ClusterFileError;
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientError, ErrorKind};
 use dfs_core::health::RefusalCause;
+use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{BucketRefusal, JoinRefusal};
 use dfs_transport::exchange::CallError;
@@ -187,6 +188,36 @@ fn hint(error: &ClientError) -> Option<String> {
         _ => return None,
     };
     Some(hint.to_owned())
+}
+
+/// Converts the error of a request about a directory into a message that contains its name.
+pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
+    match error {
+        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}")),
+        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
+            .hint("choose another name, or delete or move the file first"),
+        ClientError::Refused(Refusal::NameConflict) => Failure::new(
+            FailureKind::AlreadyExists,
+            format_args!("cannot create {name}: a directory in its path is a file"),
+        )
+        .hint("choose another name"),
+        ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
+            Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
+                .hint(format_args!("delete it with everything in it: delete -r {name}/"))
+        }
+        other => other.into(),
+    }
+}
+
+/// Converts the error of an upload into a message that contains the file's name in the cluster.
+pub fn of_upload(error: ClientError, name: &FileName) -> Failure {
+    match error {
+        ClientError::Refused(Refusal::NameConflict) => {
+            let message = format!("cannot create {name}: it is a directory, or it is below a file");
+            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
+        }
+        other => other.into(),
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `cat`: prints files.
 
-use super::download::write_all;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::operands::for_each;
 use crate::command::remote_path::NameArgs;
@@ -9,6 +8,7 @@ use crate::local::standard_stream::StandardOutput;
 use clap::Args;
 use dfs_client::failure::Failure;
 use dfs_client::{ByteRange, DownloadRequest, FileName};
+use dfs_transfer::write_all;
 
 const EXAMPLES: &str = "\
 Examples:

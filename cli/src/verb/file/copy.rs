@@ -3,7 +3,7 @@
 //! A copy from or to this machine is an upload or a download. A directory goes to another cluster as in `sync`.
 
 use super::download::DownloadArgs;
-use super::sync::{SyncOptions, relay, synchronise};
+use super::sync::{SyncOptions, synchronise};
 use super::upload::UploadArgs;
 use crate::command::bandwidth::TransferArgs;
 use crate::command::location::Location;
@@ -11,7 +11,6 @@ use crate::command::name_argument::file_name;
 use crate::command::operands::{check_distinct, check_target, for_each};
 use crate::command::remote_path::RemotePath;
 use crate::command::runtime::run_with_client;
-use crate::local::part_file::Kept;
 use crate::view::output::note;
 use crate::view::progress::ProgressDisplay;
 use crate::view::table::count;
@@ -22,6 +21,7 @@ use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
+use dfs_transfer::{Kept, relay};
 use dfs_transport::world::World;
 use std::ffi::OsString;
 

@@ -6,10 +6,9 @@ use crate::command::remote_path::{NameArgs, RemotePath};
 use crate::command::runtime::run_with_client;
 use crate::view::output::note;
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, of_directory};
 use dfs_client::{Client, ClientError, World};
 use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
 
 const MAKE_EXAMPLES: &str = "\
 Examples:
@@ -79,7 +78,7 @@ impl CommonArgs {
             async |world, client| {
                 for_each(&paths, async |path| {
                     let name = path.below_root()?;
-                    change(world, client, name.clone()).await.map_err(|error| explain(error, name))?;
+                    change(world, client, name.clone()).await.map_err(|error| of_directory(error, name))?;
                     if !self.quiet {
                         note(format_args!("{done} {name}/"));
                     }
@@ -88,24 +87,5 @@ impl CommonArgs {
                 .await
             },
         )
-    }
-}
-
-/// Converts the error of a request about a directory into a message that contains its name.
-pub fn explain(error: ClientError, name: &FileName) -> Failure {
-    match error {
-        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}")),
-        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
-            .hint("choose another name, or delete or move the file first"),
-        ClientError::Refused(Refusal::NameConflict) => Failure::new(
-            FailureKind::AlreadyExists,
-            format_args!("cannot create {name}: a directory in its path is a file"),
-        )
-        .hint("choose another name"),
-        ClientError::Refused(refusal @ Refusal::DirectoryNotEmpty) => {
-            Failure::new(FailureKind::Refused, format_args!("cannot remove {name}: {refusal}"))
-                .hint(format_args!("delete it with everything in it: delete -r {name}/"))
-        }
-        other => other.into(),
     }
 }

@@ -1,36 +1,33 @@
 //! `download`: downloads a file or a directory to local files or to standard output.
 
-pub mod save;
 mod target;
-pub mod tree;
 
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
 use crate::command::operands::for_each;
 use crate::command::remote_path::RemotePath;
 use crate::command::runtime::run_with_client;
-use crate::local::part_file::Kept;
-use crate::local::special_file;
 use crate::local::standard_stream::StandardOutput;
 use crate::view::output::{JsonLines, note};
-use crate::view::progress::ProgressDisplay;
-use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
+use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::transfer::{FileResult, TransferTotals, TreeView, note_resuming};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file::{directory_of, is_stream, open_stream, sync};
-use dfs_client::{Client, DownloadRequest, FileReader, PARALLEL_DEFAULT, PARALLEL_MAX, Progress};
+use dfs_client::local_file::{blocking, directory_of, is_stream, open_stream, sync};
+use dfs_client::{Client, DownloadRequest, PARALLEL_DEFAULT, PARALLEL_MAX, Progress};
 use dfs_core::name::FileName;
 use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
+use dfs_transfer::{
+    Goal, Kept, Options, Outcome, SaveObserver, SaveOptions, Saver, Side, Transfer, Transferred, create_directories,
+    is_special_file, write_all,
+};
 use dfs_transport::world::World;
-pub use save::download_file;
-use save::{SaveOptions, Saver};
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Write};
+use std::io::{self};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use target::{LocalTarget, Operands};
-pub use tree::tree_size;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,7 +63,7 @@ pub struct DownloadArgs {
     #[arg(long, conflicts_with = "out")]
     verify_only: bool,
     #[command(flatten)]
-    saving: SaveOptions,
+    saving: SaveArgs,
     /// Number of chunks to download in parallel, per file
     #[arg(long, value_name = "N", default_value_t = PARALLEL_DEFAULT as u16,
           value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
@@ -81,12 +78,47 @@ pub struct DownloadArgs {
     cluster: TransferArgs,
 }
 
+#[derive(Args, Clone, Copy, Debug, Default)]
+struct SaveArgs {
+    /// Start over and ignore any partial download
+    #[arg(long)]
+    no_resume: bool,
+    /// Do not restore modification times and permissions; new files get the current time and default permissions
+    #[arg(long)]
+    no_preserve: bool,
+    /// Also restore symbolic links that point outside of the directory
+    #[arg(long)]
+    all_links: bool,
+    /// Also set the set-user-ID and set-group-ID bits, and create device nodes
+    #[arg(long)]
+    privileged: bool,
+}
+
+impl From<SaveArgs> for SaveOptions {
+    fn from(SaveArgs { no_resume, no_preserve, all_links, privileged }: SaveArgs) -> SaveOptions {
+        SaveOptions { no_resume, no_preserve, all_links, privileged }
+    }
+}
+
+impl SaveObserver for DownloadArgs {
+    fn resuming(&self, file: &FileInfo, bytes: u64) {
+        if !self.is_quiet() {
+            note_resuming(file, bytes);
+        }
+    }
+
+    fn checking(&self, file: &FileInfo) -> Box<dyn Progress> {
+        Box::new(ProgressDisplay::new("checking", &file.name.to_string(), self.is_quiet()))
+    }
+}
+
 /// What all downloads of one command share.
 struct Download<'a> {
     world: &'a World,
     client: &'a Client,
     arguments: &'a DownloadArgs,
     saver: Saver<'a>,
+    kept: &'a Kept,
 }
 
 impl DownloadArgs {
@@ -103,10 +135,8 @@ impl DownloadArgs {
         let outcome = run_with_client(
             |world| self.cluster.of(&operands.sources)?.client(world),
             async |world, client| {
-                let mut saver = Saver::new(world, client, self.saving, &kept);
-                // With -r, many files share one progress display, which counts only downloaded bytes.
-                (saver.notes_resuming, saver.shows_checks) = (!self.is_quiet(), !self.is_quiet() && !self.recursive);
-                let download = Download { world, client, arguments: &self, saver };
+                let saver = Saver::new(world, client, self.saving.into(), &kept, &self);
+                let download = Download { world, client, arguments: &self, saver, kept: &kept };
                 for_each(&operands.sources, async |source| download.any(&operands, source).await).await
             },
         );
@@ -117,10 +147,9 @@ impl DownloadArgs {
         DownloadRequest { parallel: usize::from(self.parallel), range: self.range, ..DownloadRequest::default() }
     }
 
-    /// Returns the outcome to report for each file that was transferred: downloaded or verified. Files that are
-    /// [`Unchanged`](TransferOutcome::Unchanged) are reported as such.
-    fn goal(&self) -> TransferOutcome {
-        if self.verify_only { TransferOutcome::Verified } else { TransferOutcome::Downloaded }
+    /// Returns the word for success.
+    fn goal(&self) -> &'static str {
+        if self.verify_only { "verified" } else { "downloaded" }
     }
 
     fn verb(&self) -> &'static str {
@@ -137,7 +166,30 @@ impl Download<'_> {
         let is_tree = self.arguments.recursive
             && (!operands.is_positional && operands.sources.len() == 1 || !source.select(self.client).await?.is_file());
         let target = operands.target_of(source, is_tree);
-        if is_tree { self.tree(&source.prefix(), &target).await } else { self.one(source, &target).await }
+        if is_tree { self.tree(source, &target).await } else { self.one(source, &target).await }
+    }
+
+    async fn tree(&self, path: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
+        let (&Download { world, client, arguments, kept, .. }, prefix) = (self, path.prefix());
+        let shown = if prefix.is_empty() { "/".to_owned() } else { prefix.to_string() };
+        let progress = SharedProgress::new(arguments.verb(), &shown, arguments.is_quiet());
+        let totals = TransferTotals::new(arguments.goal(), arguments.json);
+        let first = client.tree().list(&prefix).next_entry().await.map_err(Failure::from);
+        let empty = || Failure::new(FailureKind::NotFound, format_args!("there is no file below {shown}"));
+        if let Err(failure) =
+            first.and_then(|first| first.ok_or_else(|| empty().hint("download a single file without -r")))
+        {
+            return totals.conclude(&progress, Some(failure));
+        }
+        let root = (!arguments.verify_only).then_some(target.path.as_path());
+        let goal = root.map_or(Goal::Verify, |_| Goal::Add { sets_root: target.has_source_name });
+        let options =
+            &Options { parallel: arguments.parallel.into(), saving: arguments.saving.into(), ..Options::new(goal) };
+        let view = TreeView { progress, totals: totals.into(), root, prefix, is_upload: false };
+        let source = &Side::cluster(world, client.clone(), path.name.clone(), shown);
+        let transfer = Transfer { world, source, target: &Side::local(&target.path), options, observer: &view, kept };
+        let stopped = view.progress.counting(transfer.measure(), transfer.run()).await.err();
+        view.totals.into_inner().conclude(&view.progress, stopped)
     }
 
     async fn one(&self, source: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
@@ -150,17 +202,17 @@ impl Download<'_> {
             let file = found.as_ref().map_err(Failure::clone)?;
             if let Some(out) = out.filter(|_| target.has_source_name) {
                 let parent = directory_of(out).to_owned();
-                self.blocking(move || tree::create_directories(&parent, Path::new(""), 0o777)).await??;
+                blocking(self.world, move || create_directories(&parent, Path::new(""), 0o777)).await??;
             }
             self.fetch(file, out, &progress).await
         };
         let result = result.await;
         let result = match result {
-            Ok(Transferred { outcome: TransferOutcome::SkippedLink, .. }) => {
+            Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
                 let message = format!("{name} is a symbolic link that points outside of the directory");
                 Err(Failure::new(FailureKind::Refused, message).hint("use --all-links to restore it"))
             }
-            Ok(Transferred { outcome: TransferOutcome::SkippedDevice, .. }) => {
+            Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => {
                 Err(Failure::new(FailureKind::Refused, format_args!("{name} is a device node"))
                     .hint("use --privileged to create it"))
             }
@@ -168,17 +220,17 @@ impl Download<'_> {
         };
         if arguments.json {
             let mut lines = JsonLines::default();
-            lines.print(&self.file_result(name, found.as_ref().ok(), out, &result).report());
+            lines.print(&self.file_result(name, found.as_ref().ok(), out, &result).report(arguments.goal()));
             return lines.conclude(result.map(drop));
         }
         match (result?.outcome, out) {
-            (TransferOutcome::Unchanged, Some(out)) => {
+            (Outcome::Unchanged, Some(out)) => {
                 drop(progress);
                 if !arguments.is_quiet() {
                     note(format_args!("{} is up to date", out.display()));
                 }
             }
-            (outcome, _) => progress.finish(outcome.word()),
+            _ => progress.finish(arguments.goal()),
         }
         Ok(())
     }
@@ -191,7 +243,7 @@ impl Download<'_> {
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
         let request = self.arguments.request();
-        if let Some(out) = out.filter(|out| !is_stream(out) || special_file::is_at(out, file.attributes.file_type)) {
+        if let Some(out) = out.filter(|out| !is_stream(out) || is_special_file(out, file.attributes.file_type)) {
             return self.saver.save(file, out, Path::new(OsStr::from_bytes(file.name.base())), request, progress).await;
         }
         // A program may wait for the first bytes.
@@ -200,21 +252,21 @@ impl Download<'_> {
         if let Some(out) = out {
             let failed = |cause: &io::Error| Failure::local_file("write", out, cause);
             let path = out.to_owned();
-            let opening = self.blocking(move || {
+            let opening = blocking(self.world, move || {
                 let stream = open_stream(&path)?;
                 Ok((stream.try_clone()?, stream))
             });
             let (writer, stream) = opening.await?.map_err(|cause| failed(&cause))?;
             write_all(self.world, reader, writer, progress, failed).await?;
-            self.blocking(move || sync(&stream)).await?.map_err(|cause| failed(&cause))?;
-            return Ok(self.arguments.goal().into());
+            blocking(self.world, move || sync(&stream)).await?.map_err(|cause| failed(&cause))?;
+            return Ok(Outcome::Copied.into());
         }
         if self.arguments.verify_only {
             write_all(self.world, reader, io::sink(), progress, Failure::output).await?;
         } else {
             write_all(self.world, reader, StandardOutput, progress, Failure::output).await?;
         }
-        Ok(self.arguments.goal().into())
+        Ok(Outcome::Copied.into())
     }
 
     fn file_result<'b>(
@@ -230,30 +282,4 @@ impl Download<'_> {
         });
         FileResult { name: Some(name), path, id: file.map(|file| file.inode), bytes, result }
     }
-
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-        self.world.scope.blocking(work).await.map_err(|_| stopped())
-    }
-}
-
-fn stopped() -> Failure {
-    Failure::new(FailureKind::Other, "the download was stopped")
-}
-
-/// Writes all bytes from `reader` to `writer`. `failed` converts a write error into a failure.
-pub async fn write_all(
-    world: &World,
-    mut reader: FileReader,
-    mut writer: impl Write + Send + 'static,
-    progress: &dyn Progress,
-    failed: impl Fn(&io::Error) -> Failure,
-) -> Result<(), Failure> {
-    progress.started(Some(reader.remaining()));
-    while let Some(bytes) = reader.next().await? {
-        let length = bytes.len() as u64;
-        let write = move || writer.write_all(&bytes).map(|()| writer);
-        writer = world.scope.blocking(write).await.map_err(|_| stopped())?.map_err(|cause| failed(&cause))?;
-        progress.advanced(length);
-    }
-    world.scope.blocking(move || writer.flush()).await.map_err(|_| stopped())?.map_err(|cause| failed(&cause))
 }

@@ -179,8 +179,7 @@ mod tests {
     use dfs_core::checksum::Digest;
     use dfs_core::id::{BlobId, Epoch, NodeId};
     use dfs_core::mask::ChunkMask;
-    use dfs_core::wire::metadata::FileType;
-    use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
+    use dfs_core::wire::metadata::{ChunkLocation, FileType, GroupHolder};
     use serde_json::json;
 
     #[test]

@@ -1,32 +1,15 @@
 //! `sync`: makes a directory equal to another one. Each may be local or in a cluster, but not both local.
-//!
-//! [`scan`] reads both trees in the order of their names, with one request per thousand entries. [`plan`] compares them
-//! and decides what to change. [`run`] carries that out, with the operations of [`side`] and [`transfer`].
-//!
-//! Deliberately absent: any state between two runs, and changes to the source.
 
-mod contents;
-mod entry;
-mod exclusion;
-mod overlap;
-mod plan;
 pub mod report;
-mod run;
-mod scan;
-mod side;
-mod transfer;
-
-pub use contents::relay;
 
 use crate::command::bandwidth::TransferArgs;
 use crate::command::location::Location;
 use crate::command::runtime::run_interruptible;
-use crate::local::part_file::Kept;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_transfer::{Comparison, Goal, Kept, Options, Pattern, SaveOptions, Side, Transfer};
 use dfs_transport::world::World;
-use exclusion::Pattern;
-use side::Side;
+use report::SyncView;
 use std::ffi::OsString;
 
 const EXAMPLES: &str = "\
@@ -126,8 +109,30 @@ pub async fn synchronise(
     cluster: &TransferArgs,
     kept: &Kept,
 ) -> Result<(), Failure> {
-    let (source, target) = (Side::open(world, source, cluster)?, Side::open(world, target, cluster)?);
-    let outcome = run::run(world, [&source, &target], options, kept).await;
+    let open = |location: &Location| match location {
+        Location::Local(root) => Ok::<_, Failure>(Side::local(root)),
+        Location::Cluster(root) => {
+            Ok(Side::cluster(world, cluster.of([root])?.client(world)?, root.name.clone(), location.to_string()))
+        }
+    };
+    let (source, target, view) = (open(source)?, open(target)?, SyncView::new(options, target.to_string()));
+    let outcome = Transfer { world, source: &source, target: &target, options: &options.into(), observer: &view, kept }
+        .run()
+        .await;
     tokio::join!(source.close(), target.close());
-    outcome
+    view.conclude(outcome.err())
+}
+
+impl From<&SyncOptions> for Options {
+    fn from(given: &SyncOptions) -> Options {
+        let comparison = Comparison {
+            deletes: given.delete,
+            allows_empty: given.allow_empty,
+            keeps_newer: given.update,
+            compares_contents: given.checksum,
+            is_dry_run: given.dry_run,
+        };
+        let saving = SaveOptions { all_links: given.all_links, privileged: given.privileged, ..SaveOptions::default() };
+        Options { exclude: given.exclude.clone(), saving, ..Options::new(Goal::Mirror(comparison)) }
+    }
 }

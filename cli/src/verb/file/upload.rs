@@ -1,7 +1,6 @@
 //! `upload`: uploads a file, standard input or a directory.
 
 mod target;
-pub mod tree;
 
 use crate::command::bandwidth::TransferArgs;
 use crate::command::name_argument::file_name;
@@ -9,24 +8,23 @@ use crate::command::operands::for_each;
 use crate::command::runtime;
 use crate::local::standard_stream::standard_input;
 use crate::view::output::{JsonLines, note};
-use crate::view::progress::ProgressDisplay;
-use crate::view::transfer::{FileResult, TransferOutcome, Transferred};
+use crate::view::progress::{ProgressDisplay, SharedProgress};
+use crate::view::transfer::{FileResult, TransferTotals, TreeView};
 use clap::Args;
-use dfs_client::failure::{Failure, FailureKind, plain};
+use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::{
     Client, ClientError, FileSource, PARALLEL_DEFAULT, PARALLEL_MAX, PipeSource, Replace, Resume, Source, UploadRequest,
 };
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
-use dfs_core::refusal::Refusal;
 use dfs_core::unit::{ByteCount, ChunkSize};
-use dfs_core::wire::metadata::{FileInfo, FileType};
+use dfs_core::wire::metadata::FileInfo;
+use dfs_transfer::{Goal, Kept, LocalFile, Options, Outcome, Side, Transfer, Transferred, UploadOptions};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 pub use target::base_name;
 use target::{Operands, PlannedUpload, is_piped};
-use tree::TreeUpload;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -162,9 +160,7 @@ impl UploadArgs {
             ..UploadRequest::new(name.clone(), world.wall_clock.now())
         };
         if upload.is_tree {
-            let (json, quiet, retry_hint) = (self.json, self.quiet, self.retry_hint());
-            let links = if self.follow { Links::Followed } else { Links::Refused };
-            return TreeUpload { world, client, request, shown, links, json, quiet, retry_hint }.run(path).await;
+            return self.upload_tree(world, client, upload, &request).await;
         }
         let progress = ProgressDisplay::new("uploading", shown, self.quiet || self.json);
         let uploaded = self.upload_one(world, client, path, request, &progress).await;
@@ -173,13 +169,40 @@ impl UploadArgs {
         }
         let (id, bytes) = uploaded.as_ref().map_or((None, None), |file| (Some(file.inode), Some(file.size)));
         let resumed_bytes = progress.resumed_bytes();
-        let result = uploaded.map(|_| Transferred { outcome: TransferOutcome::Uploaded, resumed_bytes });
+        let result = uploaded.map(|_| Transferred { outcome: Outcome::Copied, resumed_bytes });
         let mut lines = JsonLines::default();
         if self.json {
             let path = (!is_piped(path)).then_some(path);
-            lines.print(&FileResult { name: Some(name), path, id, bytes, result: &result }.report());
+            lines.print(&FileResult { name: Some(name), path, id, bytes, result: &result }.report("uploaded"));
         }
         lines.conclude(result.map(drop))
+    }
+
+    async fn upload_tree(
+        &self,
+        world: &World,
+        client: &Client,
+        upload: &PlannedUpload<'_>,
+        request: &UploadRequest<'_>,
+    ) -> Result<(), Failure> {
+        let (root, UploadRequest { chunk_size, replication, replace, resume, parallel, .. }) =
+            (upload.source, request.clone());
+        if root.is_file() {
+            let message = format!("{} is a file", root.display());
+            return Err(Failure::new(FailureKind::LocalFile, message).hint("upload it without -r"));
+        }
+        root.read_dir().map_err(|cause| Failure::local_file("read", root, &cause))?;
+        let links = if self.follow { Links::Followed } else { Links::Refused };
+        let uploading = UploadOptions { chunk_size, replication, replace, resume };
+        let options = &Options { links, parallel, uploading, ..Options::new(Goal::Add { sets_root: true }) };
+        let progress = SharedProgress::new("uploading", &upload.shown, self.quiet || self.json);
+        let totals = TransferTotals::new("uploaded", self.json).into();
+        let view = TreeView { progress, totals, root: Some(root), prefix: upload.name.prefix(), is_upload: true };
+        let target = &Side::cluster(world, client.clone(), Some(upload.name.clone()), upload.shown.clone());
+        let transfer =
+            Transfer { world, source: &Side::local(root), target, options, observer: &view, kept: &Kept::default() };
+        let stopped = view.progress.counting(transfer.measure(), transfer.run()).await.err();
+        view.totals.into_inner().conclude(&view.progress, stopped.map(|failure| failure.hint(self.retry_hint())))
     }
 
     /// Uploads one local file, or standard input.
@@ -203,7 +226,7 @@ impl UploadArgs {
             }
             // The request has no mode and no owner, so the cluster keeps those of a replaced file.
             let uploaded = client.upload(source, UploadRequest { progress, ..request }).await;
-            return uploaded.map_err(|error| explain(error, &name));
+            return uploaded.map_err(|error| of_upload(error, &name));
         }
         let source = open(world, path).await?;
         let size = source.size();
@@ -213,8 +236,8 @@ impl UploadArgs {
             Err(error @ ClientError::NameExists { .. }) => {
                 // An earlier run may have succeeded although its last response was lost.
                 let local = LocalFile { request: &request, size, path, links: Links::Followed };
-                let same = find_same(world, client, &local).await;
-                let failure = explain(error, &name);
+                let same = local.find_same(world, client).await;
+                let failure = of_upload(error, &name);
                 Err(match same {
                     Ok(Some(file)) => {
                         let what = if self.checksum { "bytes" } else { "size and modification time" };
@@ -223,7 +246,7 @@ impl UploadArgs {
                     _ => failure,
                 })
             }
-            uploaded => uploaded.map_err(|error| explain(error, &name)),
+            uploaded => uploaded.map_err(|error| of_upload(error, &name)),
         };
         outcome.inspect(|file| self.note_growth(path, file))
     }
@@ -247,62 +270,8 @@ fn input_failure(cause: &std::io::Error) -> Failure {
     Failure::new(FailureKind::LocalFile, format_args!("cannot read standard input: {}", plain(cause)))
 }
 
-/// A local file, and the request to upload it.
-struct LocalFile<'a> {
-    request: &'a UploadRequest<'a>,
-    /// The size in bytes, or `None` if the file states none.
-    size: Option<u64>,
-    path: &'a Path,
-    links: Links,
-}
-
-/// Returns the file that already has the requested name in the cluster, if it is the same as the local file. Compares
-/// the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the modification time.
-async fn find_same(world: &World, client: &Client, local: &LocalFile<'_>) -> Result<Option<FileInfo>, Failure> {
-    let LocalFile { request, size, path, links } = *local;
-    let Some(size) = size else { return Ok(None) };
-    let file = match client.tree().stat(request.name.clone()).await {
-        Ok(file) => file,
-        Err(ClientError::NotFound { .. }) => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    let (stored, wanted) = (file.attributes.mode, request.attributes.mode);
-    // A file without data has no chunks, so the cluster does not keep its chunk size.
-    let is_stored_differently = stored.is_some() && stored != wanted
-        || file.stored_bytes > 0 && file.chunk_size != request.chunk_size
-        || request.replication.is_some_and(|replication| replication != file.replication);
-    let is_regular = file.attributes.file_type == FileType::Regular;
-    if file.size != size || !is_regular || request.replace != Replace::Never && is_stored_differently {
-        return Ok(None);
-    }
-    let is_same = if request.resume == Resume::AnyTime {
-        let owned = path.to_owned();
-        let opened = world.scope.blocking(move || to_read(links).open(owned)).await.map_err(|_| stopped())?;
-        let copy = opened.map_err(|cause| Failure::local_file("read", path, &cause))?;
-        client.verified_prefix(&file, copy).await? == size
-    } else {
-        file.attributes.modified == request.attributes.modified
-    };
-    Ok(is_same.then_some(file))
-}
-
-fn stopped() -> Failure {
-    Failure::new(FailureKind::Other, "the upload was stopped")
-}
-
 fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> UploadRequest<'a> {
     UploadRequest { attributes: source.attributes().unwrap_or(request.attributes), ..request }
-}
-
-/// Converts the error of an upload into a message that contains the file's name in the cluster.
-pub fn explain(error: ClientError, name: &FileName) -> Failure {
-    match error {
-        ClientError::Refused(Refusal::NameConflict) => {
-            let message = format!("cannot create {name}: it is a directory, or it is below a file");
-            Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
-        }
-        other => other.into(),
-    }
 }
 
 /// Opens a local file for an upload. Fails if the path is not a regular file.

@@ -1,6 +1,5 @@
 //! `verify`: lets storage nodes check every copy of files, and reports what they find.
 
-use super::download::tree_size;
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
 use crate::command::remote_path::{RemotePath, Selection, remote_path};
@@ -17,6 +16,7 @@ use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{KeeperNames, ListEntry};
+use dfs_transfer::TreeSize;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -220,6 +220,15 @@ fn report_text(report: &VerificationReport, took: Duration) -> String {
         text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
     }
     text
+}
+
+/// Counts the files whose names begin with `prefix`. Returns `None` if they cannot be listed.
+async fn tree_size(client: &Client, prefix: &NameBytes) -> Option<TreeSize> {
+    let (mut listing, mut size) = (client.tree().list(prefix), TreeSize::default());
+    while let Some(file) = listing.next().await.ok()? {
+        size.add_file(file.size);
+    }
+    Some(size)
 }
 
 #[cfg(test)]

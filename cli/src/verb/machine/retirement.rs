@@ -2,12 +2,12 @@
 //!
 //! The cluster can bar only a node that has registered. Any other one could still register and get data, so its lock keeps it from starting.
 
-use crate::command::runtime::blocking;
 use crate::machine::directory::MachineDirectory;
 use crate::machine::file::MachineNode;
 use crate::machine::label;
 use crate::verb::admin::nodes::mode;
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::blocking;
 use dfs_client::{Client, ClientError};
 use dfs_core::id::NodeName;
 use dfs_core::refusal::Refusal;

@@ -1,10 +1,11 @@
 //! `s3 secret`: exports and imports the secret from which the cluster derives those of access keys.
 
 use crate::command::connect::ClusterArgs;
-use crate::command::runtime::{blocking, run_with_client};
+use crate::command::runtime::run_with_client;
 use crate::view::output::{note, print};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::blocking;
 use dfs_client::{Client, ClientError, World, local_file};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::KeySecret;

@@ -3,13 +3,13 @@
 use crate::command::build;
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
-use crate::local::part_file::PartFile;
 use crate::view::output::note;
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
+use dfs_transfer::PartFile;
 use dfs_transport::world::World;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

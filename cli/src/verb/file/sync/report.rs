@@ -2,13 +2,16 @@
 
 use super::SyncOptions;
 use crate::view::output::{JsonLines, note, print};
+use crate::view::progress::SharedProgress;
 use crate::view::table::count;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::moment::span;
 use dfs_core::name::NameBytes;
 use dfs_core::unit::ByteCount;
+use dfs_transfer::{Event, FileProgress, Observer, Outcome, PathResult, SaveObserver};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -72,12 +75,70 @@ pub struct SyncTotalsReport {
     pub error: Option<String>,
 }
 
+/// Shows a synchronisation.
+#[derive(Debug)]
+pub struct SyncView {
+    target: String,
+    progress: SharedProgress,
+    journal: RefCell<Journal>,
+}
+
+impl SyncView {
+    pub fn new(options: &SyncOptions, target: String) -> SyncView {
+        let is_quiet = options.quiet || options.json || options.dry_run || options.verbose;
+        SyncView {
+            progress: SharedProgress::new("syncing", &target, is_quiet),
+            target,
+            journal: Journal::new(options).into(),
+        }
+    }
+
+    /// Prints the totals, and fails if any path failed. `stopped` is the reason if some paths were not tried.
+    pub fn conclude(self, stopped: Option<Failure>) -> Result<(), Failure> {
+        drop(self.progress);
+        self.journal.into_inner().conclude(&self.target, stopped)
+    }
+}
+
+impl SaveObserver for SyncView {}
+
+impl Observer for SyncView {
+    fn report(&self, event: Event<'_>) {
+        let mut journal = self.journal.borrow_mut();
+        match event {
+            Event::Unchanged(files) => journal.totals.unchanged += files,
+            Event::Spared(paths) => journal.spared += paths,
+            Event::Done(PathResult { path, bytes, result: Ok(done), .. }) => match done.outcome {
+                Outcome::Unchanged | Outcome::Verified => journal.totals.unchanged += 1,
+                Outcome::Copied => journal.record(path, SyncAction::Copy, bytes.unwrap_or(0), None),
+                Outcome::Linked => journal.record(path, SyncAction::Link, 0, None),
+                Outcome::Updated => journal.record(path, SyncAction::Update, 0, None),
+                Outcome::Created => journal.record(path, SyncAction::Mkdir, 0, None),
+                Outcome::Deleted => journal.record(path, SyncAction::Delete, 0, None),
+                Outcome::SkippedLink | Outcome::SkippedDevice => journal.record(path, SyncAction::Skip, 0, None),
+            },
+            // This ends the command, which prints it.
+            Event::Done(PathResult { result: Err(failure), .. }) if failure.kind == FailureKind::Unavailable => {}
+            Event::Done(PathResult { path, result: Err(failure), .. }) => {
+                self.progress.warn(format_args!("not synced: {}: {failure}", shown(path)));
+                journal.kinds.insert(failure.kind);
+                journal.record(path, SyncAction::Fail, 0, Some(failure.message.clone()));
+            }
+            other => self.progress.show(other),
+        }
+    }
+
+    fn begin_file(&self) -> Box<dyn FileProgress + '_> {
+        Box::new(self.progress.file())
+    }
+}
+
 /// The results so far. With `--json`, the last line has the totals even after an interruption.
 #[derive(Debug)]
-pub struct Journal {
-    pub totals: SyncTotalsReport,
+struct Journal {
+    totals: SyncTotalsReport,
     /// Number of files and directories that `--delete` has kept because of a failure.
-    pub spared: u64,
+    spared: u64,
     lines: Option<JsonLines>,
     lists_changes: bool,
     is_quiet: bool,
@@ -86,7 +147,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn new(options: &SyncOptions) -> Journal {
+    fn new(options: &SyncOptions) -> Journal {
         let is_quiet = options.quiet || options.json;
         Journal {
             totals: SyncTotalsReport { dry_run: options.dry_run, ..SyncTotalsReport::default() },
@@ -97,17 +158,6 @@ impl Journal {
             kinds: BTreeSet::new(),
             began: Instant::now(),
         }
-    }
-
-    /// Records what happened to a path. `bytes` is the size of a copied file.
-    pub fn add(&mut self, path: &NameBytes, action: SyncAction, bytes: u64) {
-        self.record(path, action, bytes, None);
-    }
-
-    /// Counts a path that has failed. The caller prints the reason.
-    pub fn fail(&mut self, path: &NameBytes, failure: &Failure) {
-        self.kinds.insert(failure.kind);
-        self.record(path, SyncAction::Fail, 0, Some(failure.message.clone()));
     }
 
     fn record(&mut self, path: &NameBytes, action: SyncAction, bytes: u64, error: Option<String>) {
@@ -133,8 +183,7 @@ impl Journal {
         }
     }
 
-    /// Prints the totals, and fails if any path failed. `stopped` is the reason if some paths were not tried.
-    pub fn conclude(mut self, target: &str, stopped: Option<Failure>) -> Result<(), Failure> {
+    fn conclude(mut self, target: &str, stopped: Option<Failure>) -> Result<(), Failure> {
         let (changes, is_complete) = (self.changes(), stopped.is_none() && self.totals.failed == 0);
         if !self.is_quiet && (!changes.is_empty() || is_complete) {
             note(self.summary(target, changes, is_complete));
@@ -194,7 +243,7 @@ impl Journal {
 }
 
 /// Returns the path of an entry as it is printed.
-pub fn shown(path: &NameBytes) -> String {
+fn shown(path: &NameBytes) -> String {
     if path.is_empty() { "./".to_owned() } else { path.to_string() }
 }
 

@@ -2,7 +2,6 @@
 //! are linked to it.
 
 use crate::local::special_file::{check_replaceable, file_type};
-use crate::view::output::note;
 use dfs_client::local_file::rename_durably;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -45,8 +44,7 @@ impl LocalInode {
 pub struct HardLinks<K, V> {
     files: RefCell<BTreeMap<K, SharedFile<V>>>,
     files_max: usize,
-    /// True once the user knows that the limit was reached.
-    has_warned: Cell<bool>,
+    is_exceeded: Cell<bool>,
 }
 
 #[derive(Debug)]
@@ -61,7 +59,7 @@ pub struct FirstName<V>(Option<OwnedMutexGuard<Option<V>>>);
 
 impl<K, V> Default for HardLinks<K, V> {
     fn default() -> Self {
-        HardLinks { files: RefCell::default(), files_max: FILES_MAX, has_warned: Cell::new(false) }
+        HardLinks { files: RefCell::default(), files_max: FILES_MAX, is_exceeded: Cell::new(false) }
     }
 }
 
@@ -72,6 +70,11 @@ impl<K: Ord, V> HardLinks<K, V> {
             Some(first) => FirstName(Some(first.lock_owned().await)),
             None => FirstName(None),
         }
+    }
+
+    /// Returns the maximum number of files, if more than these had to be remembered.
+    pub fn exceeded_limit(&self) -> Option<usize> {
+        self.is_exceeded.get().then_some(self.files_max)
     }
 
     fn count(&self, file: K, links: u64) -> Option<Arc<Mutex<Option<V>>>> {
@@ -85,9 +88,7 @@ impl<K: Ord, V> HardLinks<K, V> {
             }
             Entry::Vacant(_) if links < 2 => None,
             Entry::Vacant(_) if is_full => {
-                if !self.has_warned.replace(true) {
-                    note(format_args!("more than {} files have hard links; some become copies", self.files_max));
-                }
+                self.is_exceeded.set(true);
                 None
             }
             Entry::Vacant(new) => {

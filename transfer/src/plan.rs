@@ -3,7 +3,7 @@
 //! The [`Planner`] receives the paths of both trees in bytewise order. It remembers only the directories above the
 //! current path, and a few files. Deliberately absent: disks, networks, and the contents of files.
 
-use super::entry::{Entry, FileNode, Node, Stamp, parent};
+use crate::entry::{Entry, FileNode, Node, Stamp, parent};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{FileMode, FileType};

@@ -1,18 +1,13 @@
-//! The source or the target of a synchronisation, and the changes to a target that need no source.
+//! The source or the target of a transfer, and the changes to a target that need no source.
 //!
 //! Paths are those of [`Entry`]. No change follows a symbolic link below the root of a local target.
 
-use super::entry::{Entry, FileIdentity, Node, Stamp, parent};
-use crate::command::bandwidth::TransferArgs;
-use crate::command::location::Location;
-use crate::command::remote_path::RemotePath;
-use crate::command::runtime::blocking;
-use crate::local::local_tree::attributes;
-use crate::local::special_file::set_mode;
-use crate::verb::file::directory::explain;
-use crate::verb::file::download::tree::{create_directories, open_below};
-use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file::{set_modified_at, sync};
+use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
+use crate::local::directory::{create_directories, open_below};
+use crate::local::special_file::{attributes, set_mode};
+use crate::save::SaveOptions;
+use dfs_client::failure::{Failure, FailureKind, of_directory};
+use dfs_client::local_file::{blocking, set_modified_at, sync};
 use dfs_client::{Client, ClientError, OperationId, Tree};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileAttributes, FileType, ListEntry};
@@ -33,7 +28,9 @@ const SET_GROUP_ID: u32 = 0o2000;
 /// A directory on this machine or in a cluster.
 #[derive(Debug)]
 pub enum Side {
+    /// On this machine.
     Local(LocalSide),
+    /// In a cluster.
     Cluster(Box<ClusterSide>),
 }
 
@@ -50,30 +47,39 @@ pub struct ClusterSide {
     /// All its changes are one operation, so that `undelete -r` restores the deleted files together.
     pub tree: Tree,
     pub prefix: NameBytes,
-    root: RemotePath,
+    /// Absent for the root of the cluster.
+    name: Option<FileName>,
+    shown: String,
 }
 
 impl Side {
-    /// Creates the client for a location in a cluster. Does not connect yet.
-    pub fn open(world: &World, location: &Location, options: &TransferArgs) -> Result<Side, Failure> {
-        Ok(match location {
-            Location::Local(root) => Side::Local(LocalSide { root: root.clone() }),
-            Location::Cluster(root) => {
-                let client = options.of([root])?.client(world)?;
-                let tree = client.tree().in_operation(OperationId(world.entropy.number()));
-                Side::Cluster(Box::new(ClusterSide { client, tree, prefix: root.prefix(), root: root.clone() }))
-            }
-        })
+    /// Returns the local directory `root`.
+    pub fn local(root: impl Into<PathBuf>) -> Side {
+        Side::Local(LocalSide { root: root.into() })
     }
 
+    /// Returns the directory `name` of a cluster, or its root. `shown` is what messages call it.
+    #[must_use]
+    pub fn cluster(world: &World, client: Client, name: Option<FileName>, shown: String) -> Side {
+        let tree = client.tree().in_operation(OperationId(world.entropy.number()));
+        let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
+        Side::Cluster(Box::new(ClusterSide { client, tree, prefix, name, shown }))
+    }
+
+    /// Closes the client of a cluster.
     pub async fn close(&self) {
         if let Side::Cluster(cluster) = self {
             cluster.client.close().await;
         }
     }
 
+    /// Returns the text before the paths in the whole names of a cluster.
+    pub(crate) fn prefix(&self) -> NameBytes {
+        if let Side::Cluster(cluster) = self { cluster.prefix.clone() } else { NameBytes::default() }
+    }
+
     /// Returns the attributes of the root, or `None` if it does not exist. Fails if it is a file, or cannot be read.
-    pub async fn find_root(&self) -> Result<Option<Stamp>, Failure> {
+    pub(crate) async fn find_root(&self) -> Result<Option<Stamp>, Failure> {
         let is_file = |kind| {
             Failure::new(kind, format_args!("{self} is not a directory")).hint("copy single files with `dfs-cli copy`")
         };
@@ -85,8 +91,8 @@ impl Side {
                 Err(cause) => Err(Failure::local_file("read", root, &cause)),
             },
             Side::Cluster(cluster) => {
-                let ClusterSide { client, root, .. } = &**cluster;
-                let Some(name) = root.name.clone() else {
+                let ClusterSide { client, name, .. } = &**cluster;
+                let Some(name) = name.clone() else {
                     // The client learns the id of the cluster from any response.
                     client.admin().who_leads().await?;
                     return Ok(Some(Stamp::default()));
@@ -102,39 +108,55 @@ impl Side {
     }
 
     /// True if both sides are in the same cluster. [`Side::find_root`] must have succeeded for both.
-    pub fn shares_cluster_with(&self, other: &Side) -> bool {
+    pub(crate) fn shares_cluster_with(&self, other: &Side) -> bool {
         matches!((self, other), (Side::Cluster(one), Side::Cluster(other))
             if one.client.cluster_id() == other.client.cluster_id())
     }
 
-    pub async fn make_directory(&self, world: &World, path: &NameBytes, stamp: Stamp) -> Result<(), Failure> {
+    /// Creates a directory, unless it exists.
+    pub(crate) async fn make_directory(
+        &self,
+        world: &World,
+        path: &NameBytes,
+        stamp: Stamp,
+        saving: SaveOptions,
+    ) -> Result<(), Failure> {
         match self {
             Side::Local(local) => {
                 let (local, path) = (local.clone(), path.clone());
-                blocking(world, move || local.make_directory(&path, stamp)).await?
+                blocking(world, move || local.make_directory(&path, stamp, saving)).await?
             }
             Side::Cluster(cluster) => {
                 let (name, modified) = (cluster.name(path)?, stamp.modified.unwrap_or(world.wall_clock.now().into()));
                 let attributes = FileAttributes { mode: stamp.mode, ..modified.into() };
                 let made = cluster.tree.make_directory(name.clone(), attributes).await;
-                made.map(drop).map_err(|error| explain(error, &name))
+                made.map(drop).map_err(|error| of_directory(error, &name))
             }
         }
     }
 
+    /// Fails if the way to a local entry has a symbolic link. For a mirror, also calls [`LocalSide::prepare`].
+    pub(crate) async fn prepare(&self, world: &World, path: &NameBytes, is_mirror: bool) -> Result<(), Failure> {
+        let Side::Local(local) = self else { return Ok(()) };
+        let (local, path) = (local.clone(), path.clone());
+        blocking(world, move || if is_mirror { local.prepare(&path) } else { local.open_parent(&path) }.map(drop))
+            .await?
+    }
+
     /// Sets the attributes of a file of this type, or of a directory, which counts as regular.
-    pub async fn stamp(
+    pub(crate) async fn stamp(
         &self,
         world: &World,
         (path, file_type): (&NameBytes, FileType),
         stamp: Stamp,
-        is_privileged: bool,
+        saving: SaveOptions,
     ) -> Result<(), Failure> {
         match self {
             _ if stamp == Stamp::default() => Ok(()),
+            Side::Local(_) if saving.no_preserve => Ok(()),
             Side::Local(local) => {
                 let (local, path) = (local.clone(), path.clone());
-                blocking(world, move || local.stamp(&path, file_type, stamp, is_privileged)).await?
+                blocking(world, move || local.stamp(&path, file_type, stamp, saving.privileged)).await?
             }
             Side::Cluster(cluster) => {
                 let change =
@@ -146,7 +168,7 @@ impl Side {
 
     /// Removes files of one directory, or one empty directory. Returns for each entry whether it was removed, or was
     /// gone before.
-    pub async fn remove(&self, world: &World, entries: &[Entry]) -> Vec<Result<bool, Failure>> {
+    pub(crate) async fn remove(&self, world: &World, entries: &[Entry]) -> Vec<Result<bool, Failure>> {
         let removed = match self {
             Side::Local(local) => {
                 let (local, paths) =
@@ -165,7 +187,7 @@ impl fmt::Display for Side {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Side::Local(local) => NameBytes::from(local.root.as_os_str()).fmt(f),
-            Side::Cluster(cluster) => Location::Cluster(cluster.root.clone()).fmt(f),
+            Side::Cluster(cluster) => cluster.shown.fmt(f),
         }
     }
 }
@@ -184,7 +206,7 @@ impl ClusterSide {
                 return match self.tree.remove_directory(name.clone(), false, None).await {
                     // A directory that existed only because of its files has gone with them.
                     Ok(()) | Err(ClientError::NotFound { .. }) => Ok(vec![true]),
-                    Err(error) => Err(explain(error, &name)),
+                    Err(error) => Err(of_directory(error, &name)),
                 };
             };
             let expected = if let FileIdentity::Stored(inode) = file.identity() { Some(inode) } else { None };
@@ -203,27 +225,23 @@ impl LocalSide {
     /// Opens the directory that contains an entry, and lets this user change it. The directory gets its permissions back
     /// when it is finished. Fails if the way to it has a symbolic link.
     pub fn prepare(&self, path: &NameBytes) -> Result<File, Failure> {
-        let directory = self.open_parent(path)?;
-        if let Ok(mode) = directory.metadata().map(|found| found.mode())
-            && mode & OWNER_ALL != OWNER_ALL
-        {
-            // If this fails, so does the change, with a better reason.
-            let _ = directory.set_permissions(Permissions::from_mode(mode | OWNER_ALL));
-        }
-        Ok(directory)
+        self.open_parent(path).inspect(make_writable)
     }
 
-    fn open_parent(&self, path: &NameBytes) -> Result<File, Failure> {
+    /// Opens the directory that contains an entry. Fails if the way to it has a symbolic link.
+    pub fn open_parent(&self, path: &NameBytes) -> Result<File, Failure> {
         let below = Path::new(OsStr::from_bytes(parent(path)));
         let failed = |cause| Failure::local_file("open directory", &self.root.join(below), &cause);
         open_below(&self.root, below).map_err(failed)
     }
 
-    fn make_directory(&self, path: &NameBytes, stamp: Stamp) -> Result<(), Failure> {
-        if !path.is_empty() {
-            self.prepare(path)?;
+    fn make_directory(&self, path: &NameBytes, stamp: Stamp, saving: SaveOptions) -> Result<(), Failure> {
+        create_directories(&self.root, relative(path), saving.mode(stamp.mode).map_or(0o777, u32::from) | OWNER_ALL)?;
+        // An earlier run may have restored permissions that do not allow to create files.
+        if !path.is_empty() && stamp != Stamp::default() {
+            open_below(&self.root, relative(path)).iter().for_each(make_writable);
         }
-        create_directories(&self.root, relative(path), stamp.mode.map_or(0o777, u32::from) | OWNER_ALL)
+        Ok(())
     }
 
     /// Sets attributes, as far as this user may and the file system can record them.
@@ -264,6 +282,15 @@ pub fn relative(path: &NameBytes) -> &Path {
     Path::new(OsStr::from_bytes(path.without_slash()))
 }
 
+/// Lets the owner change the entries of a directory. If this fails, so does the change, with a better reason.
+fn make_writable(directory: &File) {
+    if let Ok(mode) = directory.metadata().map(|found| found.mode())
+        && mode & OWNER_ALL != OWNER_ALL
+    {
+        let _ = directory.set_permissions(Permissions::from_mode(mode | OWNER_ALL));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -280,7 +307,7 @@ mod tests {
         let (side, before) = (LocalSide { root: root.path().into() }, state());
         let stamp = Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()) };
         side.prepare(&"link/new".into()).unwrap_err();
-        side.make_directory(&"link/new/".into(), stamp).unwrap_err();
+        side.make_directory(&"link/new/".into(), stamp, SaveOptions::default()).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();
         side.stamp(&"link/file".into(), FileType::Regular, stamp, false).unwrap_err();
         side.stamp(&"link/".into(), FileType::Regular, stamp, false).unwrap();

@@ -126,6 +126,7 @@ impl PartFile {
         PartFile { temporary, target: target.to_owned(), file, modified: None, mode: None, allows_set_id: false, keep }
     }
 
+    /// Returns the path that the file gets when it is complete.
     pub fn target(&self) -> &Path {
         &self.target
     }

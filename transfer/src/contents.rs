@@ -2,11 +2,9 @@
 //!
 //! Where the cluster has checksums of whole chunks, a comparison transfers only those.
 
-use crate::command::runtime::blocking;
-use crate::verb::file::upload::explain;
 use bytes::Bytes;
-use dfs_client::failure::Failure;
-use dfs_client::local_file::{Links, to_read};
+use dfs_client::failure::{Failure, of_upload};
+use dfs_client::local_file::{Links, blocking, to_read};
 use dfs_client::{
     Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Resume, Source, SparseLayout,
     UploadRequest,
@@ -38,7 +36,7 @@ pub async fn relay(
     let uploaded = to.upload(StoredSource::new(StoredFile { client: from, info: file }), request).await;
     uploaded.map_err(|error| match error {
         ClientError::Source(cause) => read_error(cause).into(),
-        error => explain(error, &name),
+        error => of_upload(error, &name),
     })
 }
 

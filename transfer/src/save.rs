@@ -1,20 +1,14 @@
-//! Restores files of any type at local paths, for `download` and `sync`.
+//! Restores files of any type at local paths.
 
-use super::stopped;
-use crate::command::runtime::blocking;
 use crate::local::part_file::{Kept, Leftovers, PartFile, new_file_mode, set_modified};
 use crate::local::{hard_link, link, special_file};
-use crate::view::output::note;
-use crate::view::progress::ProgressDisplay;
-use crate::view::transfer::{TransferOutcome, Transferred};
+use crate::observer::{Outcome, SaveObserver, Transferred};
 use bytes::Bytes;
-use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_client::local_file::directory_of;
+use dfs_client::local_file::{blocking, directory_of};
 use dfs_client::{Client, DownloadRequest, FileReader, LocalCopy, Progress};
 use dfs_core::range::ByteRange;
 use dfs_core::time::FileTime;
-use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode, FileType};
 use dfs_transport::world::World;
 use std::fs::File;
@@ -23,62 +17,70 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The options that say how files are restored.
-#[derive(Args, Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct SaveOptions {
-    /// Start over and ignore any partial download
-    #[arg(long)]
+    /// Start over and ignore any partial download.
     pub no_resume: bool,
-    /// Do not restore modification times and permissions; new files get the current time and default permissions
-    #[arg(long)]
+    /// Do not restore modification times and permissions; new files get the current time and default permissions.
     pub no_preserve: bool,
-    /// Also restore symbolic links that point outside of the directory
-    #[arg(long)]
+    /// Also restore symbolic links that point outside of the directory.
     pub all_links: bool,
-    /// Also set the set-user-ID and set-group-ID bits, and create device nodes
-    #[arg(long)]
+    /// Also set the set-user-ID and set-group-ID bits, and create device nodes.
     pub privileged: bool,
 }
 
 impl SaveOptions {
     /// Returns the permissions to restore for a file or directory, if any.
-    pub fn mode(&self, attributes: FileAttributes) -> Option<FileMode> {
-        let mode = attributes.mode.filter(|_| !self.no_preserve);
+    pub(crate) fn mode(self, stored: Option<FileMode>) -> Option<FileMode> {
+        let mode = stored.filter(|_| !self.no_preserve);
         if self.privileged { mode } else { mode.map(FileMode::without_set_id) }
     }
 
     /// Returns the modification time to restore for a file or directory, if any.
-    fn modified(&self, attributes: FileAttributes) -> Option<FileTime> {
+    fn modified(self, attributes: FileAttributes) -> Option<FileTime> {
         (!self.no_preserve).then_some(attributes.modified)
     }
 }
 
 /// Saves the files of one command.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Saver<'a> {
     world: &'a World,
     client: &'a Client,
-    pub options: SaveOptions,
-    /// True if a line is printed for each download that resumes.
-    pub notes_resuming: bool,
-    /// True if each comparison with a local file shows its own progress.
-    pub shows_checks: bool,
+    pub(crate) options: SaveOptions,
+    observer: &'a dyn SaveObserver,
     kept: Kept,
     leftovers: Arc<Leftovers>,
 }
 
+impl std::fmt::Debug for Saver<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.options.fmt(f)
+    }
+}
+
 impl<'a> Saver<'a> {
-    /// Creates a saver that prints nothing. `kept` counts the bytes of interrupted downloads.
-    pub fn new(world: &'a World, client: &'a Client, options: SaveOptions, kept: &Kept) -> Saver<'a> {
-        let (kept, leftovers) = (kept.clone(), Arc::default());
-        Saver { world, client, options, notes_resuming: false, shows_checks: false, kept, leftovers }
+    /// Creates a saver. `kept` counts the bytes of interrupted downloads.
+    pub fn new(
+        world: &'a World,
+        client: &'a Client,
+        options: SaveOptions,
+        kept: &Kept,
+        observer: &'a dyn SaveObserver,
+    ) -> Saver<'a> {
+        Saver { world, client, options, observer, kept: kept.clone(), leftovers: Arc::default() }
     }
 
-    /// True if [`Saver::save`] would skip the file.
-    pub async fn skips(&self, file: &FileInfo, below: &Path) -> Result<bool, Failure> {
+    /// Returns the outcome of [`Saver::save`] if that would skip the file.
+    pub(crate) async fn skips(&self, file: &FileInfo, below: &Path) -> Result<Option<Outcome>, Failure> {
         Ok(match file.attributes.file_type {
-            FileType::Symlink => !self.options.all_links && !link::stays_inside(below, &self.read_link(file).await?),
-            FileType::CharacterDevice(_) | FileType::BlockDevice(_) => !self.options.privileged,
-            FileType::Regular | FileType::Fifo | FileType::Socket => false,
+            FileType::Symlink if !self.options.all_links => {
+                (!link::stays_inside(below, &self.read_link(file).await?)).then_some(Outcome::SkippedLink)
+            }
+            FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
+                Some(Outcome::SkippedDevice)
+            }
+            _ => None,
         })
     }
 
@@ -95,7 +97,7 @@ impl<'a> Saver<'a> {
             FileType::Regular => self.save_regular(file, out, request, progress).await,
             FileType::Symlink => self.save_link(file, out, below).await,
             FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
-                Ok(TransferOutcome::SkippedDevice.into())
+                Ok(Outcome::SkippedDevice.into())
             }
             _ => self.save_special(file, out).await,
         }
@@ -109,7 +111,7 @@ impl<'a> Saver<'a> {
         request: DownloadRequest,
         progress: &dyn Progress,
     ) -> Result<Transferred, Failure> {
-        let outcome = TransferOutcome::Downloaded;
+        let outcome = Outcome::Copied;
         if self.options.no_resume || request.range.is_some() {
             let part = self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
             download_file(self.world, self.client, file, (part, 0), request, progress).await?;
@@ -124,7 +126,7 @@ impl<'a> Saver<'a> {
                 let target = out.to_owned();
                 blocking(self.world, move || change_modified(&target, found, modified)).await?;
             }
-            return Ok(TransferOutcome::Unchanged.into());
+            return Ok(Outcome::Unchanged.into());
         }
         let (target, source, entropy) = (out.to_owned(), file.clone(), self.world.entropy.clone());
         let (leftovers, kept) = (Arc::clone(&self.leftovers), self.kept.clone());
@@ -139,9 +141,8 @@ impl<'a> Saver<'a> {
             Some(written) => self.correct_bytes(file, written).await?,
             None => 0,
         };
-        if resumed_bytes > 0 && self.notes_resuming {
-            let (done, size) = (ByteCount(resumed_bytes), ByteCount(file.size));
-            note(format_args!("resuming {}: {done} of {size} are already downloaded", file.name));
+        if resumed_bytes > 0 {
+            self.observer.resuming(file, resumed_bytes);
         }
         download_file(self.world, self.client, file, (part, resumed_bytes), request, progress).await?;
         Ok(Transferred { outcome, resumed_bytes })
@@ -163,23 +164,23 @@ impl<'a> Saver<'a> {
     async fn save_link(&self, file: &FileInfo, out: &Path, below: &Path) -> Result<Transferred, Failure> {
         let target = self.read_link(file).await?;
         if !self.options.all_links && !link::stays_inside(below, &target) {
-            return Ok(TransferOutcome::SkippedLink.into());
+            return Ok(Outcome::SkippedLink.into());
         }
         let (path, temporary, modified) = (out.to_owned(), self.temporary(out), self.options.modified(file.attributes));
         let replaced = blocking(self.world, move || link::replace(&path, &temporary, &target, modified)).await?;
         let is_new = replaced.map_err(|cause| Failure::local_file("write", out, &cause))?;
-        Ok(if is_new { TransferOutcome::Downloaded } else { TransferOutcome::Unchanged }.into())
+        Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
 
     /// Creates a named pipe, a socket or a device node at the local path `out`.
     async fn save_special(&self, file: &FileInfo, out: &Path) -> Result<Transferred, Failure> {
         let (path, temporary, file_type) = (out.to_owned(), self.temporary(out), file.attributes.file_type);
-        let mode = self.options.mode(file.attributes).unwrap_or_else(new_file_mode);
+        let mode = self.options.mode(file.attributes.mode).unwrap_or_else(new_file_mode);
         let modified = self.options.modified(file.attributes);
         let replaced =
             blocking(self.world, move || special_file::replace(&path, &temporary, file_type, mode, modified)).await?;
         let is_new = replaced.map_err(|cause| Failure::local_file("create", out, &cause))?;
-        Ok(if is_new { TransferOutcome::Downloaded } else { TransferOutcome::Unchanged }.into())
+        Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
 
     /// Returns an unused name next to `out`, for a link or a special file that is then renamed.
@@ -187,10 +188,10 @@ impl<'a> Saver<'a> {
         directory_of(out).join(format!(".{:016x}.link", self.world.entropy.number()))
     }
 
-    /// Makes a complete download get the attributes of the source file, as far as the command line asks for them.
+    /// Makes a complete download get the attributes of the source file, as far as the options ask for them.
     fn with_attributes(&self, file: &FileInfo, request: &DownloadRequest, mut part: PartFile) -> PartFile {
         let modified = self.options.modified(file.attributes).filter(|_| request.range.is_none());
-        part.set_attributes(modified, self.options.mode(file.attributes));
+        part.set_attributes(modified, self.options.mode(file.attributes.mode));
         if self.options.privileged {
             part.allow_set_id();
         }
@@ -199,14 +200,14 @@ impl<'a> Saver<'a> {
 
     /// Returns how many bytes at the beginning of a local copy match the file in the cluster.
     async fn correct_bytes(&self, file: &FileInfo, copy: File) -> Result<u64, Failure> {
-        let progress = ProgressDisplay::new("checking", &file.name.to_string(), !self.shows_checks);
+        let progress = self.observer.checking(file);
         progress.started(None);
         Ok(self.client.verified_prefix(file, MeasuredReader { file: copy, progress }).await?)
     }
 
     /// Makes `path` a hard link to the local file `first`. Returns `None` if it must be saved as a file of its own, for
     /// example because the local file system has no hard links.
-    pub async fn link(&self, first: &Path, path: &Path, below: &Path) -> Option<TransferOutcome> {
+    pub(crate) async fn link(&self, first: &Path, path: &Path, below: &Path) -> Option<Outcome> {
         let (first, temporary, path, below) =
             (first.to_owned(), self.temporary(path), path.to_owned(), below.to_owned());
         let all_links = self.options.all_links;
@@ -218,14 +219,14 @@ impl<'a> Saver<'a> {
             hard_link::replace(&path, &temporary, &first).ok()
         };
         let is_new = blocking(self.world, link).await.ok()??;
-        Some(if is_new { TransferOutcome::Linked } else { TransferOutcome::Unchanged })
+        Some(if is_new { Outcome::Linked } else { Outcome::Unchanged })
     }
 }
 
 /// A local file that shows the progress while it is read.
 struct MeasuredReader {
     file: File,
-    progress: ProgressDisplay,
+    progress: Box<dyn Progress>,
 }
 
 impl Read for MeasuredReader {
@@ -240,7 +241,7 @@ impl LocalCopy for MeasuredReader {
     }
 }
 
-/// Like [`write_all`](super::write_all) for the end of a regular file, which gets the holes of the download.
+/// Like [`write_all`] for the end of a regular file, which gets the holes of the download.
 async fn write_sparse(
     world: &World,
     mut reader: FileReader,
@@ -261,7 +262,7 @@ async fn write_sparse(
             }
             file.write_all(&bytes).map(|()| file)
         };
-        file = world.scope.blocking(write).await.map_err(|_| stopped())?.map_err(|cause| failed(&cause))?;
+        file = blocking(world, write).await?.map_err(|cause| failed(&cause))?;
         progress.advanced(length);
     }
     Ok(())
@@ -304,6 +305,23 @@ pub async fn download_file(
     if offset == 0 || offset < file.size {
         write_sparse(world, client.download(file, &request)?, writer, progress, failed).await?;
     }
-    let finished = world.scope.blocking(move || part.finish()).await;
-    finished.map_err(|_| stopped())?.map_err(|cause| failed(&cause))
+    blocking(world, move || part.finish()).await?.map_err(|cause| failed(&cause))
+}
+
+/// Writes all bytes from `reader` to `writer`. `failed` converts a write error into a failure.
+pub async fn write_all(
+    world: &World,
+    mut reader: FileReader,
+    mut writer: impl Write + Send + 'static,
+    progress: &dyn Progress,
+    failed: impl Fn(&io::Error) -> Failure,
+) -> Result<(), Failure> {
+    progress.started(Some(reader.remaining()));
+    while let Some(bytes) = reader.next().await? {
+        let length = bytes.len() as u64;
+        let write = move || writer.write_all(&bytes).map(|()| writer);
+        writer = blocking(world, write).await?.map_err(|cause| failed(&cause))?;
+        progress.advanced(length);
+    }
+    blocking(world, move || writer.flush()).await?.map_err(|cause| failed(&cause))
 }

@@ -2,7 +2,7 @@
 
 use dfs_client::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileMode, FileType};
+use dfs_core::wire::metadata::{FileAttributes, FileMode, FileType};
 use rustix::fs::{CWD, FileType as LocalType, Mode, OFlags, mknodat};
 use std::fs::{File, Metadata, Permissions};
 use std::io;
@@ -78,6 +78,13 @@ pub fn set_mode(path: &Path, wanted: FileType, mode: FileMode) -> io::Result<()>
         return Err(io::ErrorKind::InvalidInput.into());
     }
     std::fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), Permissions::from_mode(mode.into()))
+}
+
+/// Returns the attributes that a local file or directory gets in the cluster.
+pub fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
+    let file_type = file_type(metadata);
+    let mode = (file_type != FileType::Symlink).then(|| metadata.mode().into());
+    Ok(FileAttributes { file_type, modified: metadata.modified()?.into(), accessed: None, mode, owner: None })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Refuses a synchronisation in which one side contains the other. It would copy a tree into itself, or delete its source.
+//! Refuses a transfer in which one side contains the other. It would copy a tree into itself, or delete its source.
 
-use super::exclusion::Exclusions;
-use super::side::Side;
+use crate::exclusion::Exclusions;
+use crate::side::Side;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::name::NameBytes;
 use dfs_mount::{MountPoint, MountSource};

@@ -1,19 +1,19 @@
 //! Lists a tree in the bytewise order of its paths: the root first, and each directory right before its entries.
 //!
 //! A scan of a cluster holds one page in memory. A local scan holds the entries of one directory per level, because it
-//! has to sort them. It follows no symbolic link below the root.
+//! has to sort them. It follows symbolic links below the root only if its role says so.
 
-use super::entry::{Entry, FileNode, Node, Origin, Stamp};
-use super::exclusion::Exclusions;
-use super::side::Side;
-use crate::command::runtime::blocking;
+use crate::entry::{Entry, FileNode, Node, Origin, Stamp};
+use crate::exclusion::Exclusions;
 use crate::local::hard_link::LocalInode;
-use crate::local::local_tree::attributes;
 use crate::local::part_file::is_unfinished;
-use dfs_client::failure::Failure;
+use crate::local::special_file::attributes;
+use crate::side::Side;
+use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::local_file::{Links, blocking};
 use dfs_client::{ClientError, Listing};
 use dfs_core::limit::LIST_PAGE_MAX;
-use dfs_core::name::NameBytes;
+use dfs_core::name::{FileName, InvalidName, NameBytes};
 use dfs_core::wire::metadata::ListEntry;
 use dfs_transport::world::World;
 use std::ffi::OsStr;
@@ -21,13 +21,16 @@ use std::fs::Metadata;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// Which tree of a synchronisation is scanned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Which tree of a transfer is scanned.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Unfinished downloads in a local tree are left out.
-    Source,
+    /// In a local source, unfinished downloads are left out. So are paths that make no valid name after `prefix`.
+    Source {
+        prefix: NameBytes,
+        links: Links,
+    },
     Target,
 }
 
@@ -37,12 +40,15 @@ pub enum Scan {
     /// Absent while another thread reads the disk.
     Local(Option<LocalScan>),
     Cluster(Listing, ListedTree),
+    /// A tree that does not exist, or is not looked at.
+    Empty,
 }
 
 impl Scan {
     /// Begins to scan a directory. `root` is absent if that does not exist.
     pub fn new(side: &Side, role: Role, root: Option<Stamp>, exclusions: &Exclusions) -> Scan {
-        let root = Vec::from_iter(root.map(|stamp| Entry { path: NameBytes::default(), node: Node::Directory(stamp) }));
+        let Some(stamp) = root else { return Scan::Empty };
+        let root = vec![Entry { path: NameBytes::default(), node: Node::Directory(stamp) }];
         let exclusions = exclusions.clone();
         match side {
             Side::Local(local) => {
@@ -58,6 +64,7 @@ impl Scan {
     /// Returns the next entries, or none at the end of the tree.
     pub async fn next_entries(&mut self, world: &World) -> Result<Vec<Entry>, Failure> {
         match self {
+            Scan::Empty => Ok(Vec::new()),
             Scan::Local(place) => {
                 let mut scan = place.take().expect("a scan that has failed is not used again");
                 let (entries, scan) =
@@ -137,17 +144,41 @@ impl LocalScan {
             let name = found.file_name();
             let metadata = match found.metadata() {
                 Err(cause) if cause.kind() == io::ErrorKind::NotFound => continue,
-                _ if self.role == Role::Source && is_unfinished(&name.to_string_lossy()) => continue,
+                _ if self.role != Role::Target && is_unfinished(&name.to_string_lossy()) => continue,
                 metadata => metadata,
             };
+            let is_link = metadata.as_ref().is_ok_and(Metadata::is_symlink);
+            let is_followed = is_link && matches!(self.role, Role::Source { links: Links::Followed, .. });
+            let metadata = if is_followed { self.follow(&found.path()) } else { metadata };
             let is_directory =
                 metadata.as_ref().map(Metadata::is_dir).or_else(|_| found.file_type().map(|kind| kind.is_dir()))?;
             let path = NameBytes::concat(&[directory, name.as_bytes(), if is_directory { b"/" } else { b"" }]);
-            let node = if self.exclusions.matches(&path) { Node::Excluded } else { node(&metadata?)? };
+            let node = match (metadata, self.check_name(&path)) {
+                _ if self.exclusions.matches(&path) => Node::Excluded,
+                (_, Err(invalid)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, invalid)),
+                (Err(cause), _) if is_followed => Node::Unreadable(Failure::local_file("read", &found.path(), &cause)),
+                (metadata, Ok(())) => node(&metadata?, is_followed)?,
+            };
             entries.push(Entry { path, node });
         }
         entries.sort_unstable_by(|one, other| other.path.cmp(&one.path));
         Ok(entries)
+    }
+
+    /// Returns what a symbolic link points to. Fails if that is a directory of the tree above the link.
+    fn follow(&self, link: &Path) -> io::Result<Metadata> {
+        let found = link.metadata()?;
+        let is_same =
+            |above: &Path| above.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (found.dev(), found.ino()));
+        if found.is_dir() && link.ancestors().skip(1).take_while(|above| above.starts_with(&self.root)).any(is_same) {
+            return Err(io::Error::other("it is a symbolic link to a directory above it"));
+        }
+        Ok(found)
+    }
+
+    fn check_name(&self, path: &NameBytes) -> Result<(), InvalidName> {
+        let Role::Source { prefix, .. } = &self.role else { return Ok(()) };
+        FileName::new(NameBytes::concat(&[prefix, path]).without_slash()).map(drop)
     }
 }
 
@@ -169,19 +200,26 @@ impl Iterator for LocalScan {
     }
 }
 
-fn node(metadata: &Metadata) -> io::Result<Node> {
+/// A symbolic link that `is_followed` is no name of the file that it points to.
+fn node(metadata: &Metadata, is_followed: bool) -> io::Result<Node> {
     let attributes = attributes(metadata)?;
     if metadata.is_dir() {
         return Ok(Node::Directory(attributes.into()));
     }
     let origin = Origin::Local(LocalInode::of(metadata));
-    Ok(Node::File(FileNode { size: metadata.len(), attributes, links: metadata.nlink(), origin }))
+    Ok(Node::File(FileNode {
+        size: metadata.len(),
+        attributes,
+        links: if is_followed { 1 } else { metadata.nlink() },
+        origin,
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use dfs_client::sample::file_info;
+    use dfs_core::wire::metadata::FileType;
 
     const FILES: [&str; 6] = ["a.b/c", "a/b/c/d", "a/b/e", "a/skip/x/y", "a/skip/z", "a0"];
     const ENTRIES: &str = " a.b/ a.b/c a/ a/b/ a/b/c/ a/b/c/d a/b/e a/skip/! a0";
@@ -213,8 +251,54 @@ mod tests {
             std::fs::write(path, "").unwrap();
         }
         assert_eq!(
-            shown(LocalScan { root: directory.path().into(), role: Role::Source, exclusions, pending }),
+            shown(LocalScan {
+                root: directory.path().into(),
+                role: Role::Source { prefix: "p/".into(), links: Links::Refused },
+                exclusions,
+                pending
+            }),
             ENTRIES
         );
+    }
+
+    fn scan(root: &Path, prefix: &str, links: Links) -> Vec<String> {
+        let ((exclusions, pending), role) = (start(), Role::Source { prefix: prefix.into(), links });
+        let word = |Entry { path, node }| match node {
+            Node::File(file) if file.attributes.file_type == FileType::Regular => format!("{path} {}", file.links),
+            Node::File(file) => format!("{path} {:?}", file.attributes.file_type),
+            Node::Unreadable(failure) => format!("{path}: {}", failure.message.rsplit(": ").next().unwrap()),
+            _ => path.to_string(),
+        };
+        LocalScan { root: root.into(), role, exclusions, pending }.skip(1).map(word).collect()
+    }
+
+    #[test]
+    fn files_of_every_type_are_found_and_links_are_followed_if_the_role_says_so() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::create_dir_all(root.join("a/b")).unwrap();
+        std::fs::write(root.join("a/b/one"), "x").unwrap();
+        std::fs::hard_link(root.join("a/b/one"), root.join(OsStr::from_bytes(b"bad\xff\n"))).unwrap();
+        for (target, link) in [("..", "a/loop"), ("a/b", "c"), ("a/b/one", "d"), ("none", "e")] {
+            std::os::unix::fs::symlink(target, root.join(link)).unwrap();
+        }
+        let _socket = std::os::unix::net::UnixListener::bind(root.join("s")).unwrap();
+        assert_eq!(
+            scan(root, "p/", Links::Refused).join(", "),
+            r"a/, a/b/, a/b/one 2, a/loop Symlink, bad\xff\x0a 2, c Symlink, d Symlink, e Symlink, s Socket"
+        );
+        assert_eq!(
+            scan(root, "p/", Links::Followed).join(", "),
+            "a/, a/b/, a/b/one 2, a/loop: it is a symbolic link to a directory above it, bad\\xff\\x0a 2, c/, c/one 2, \
+             d 1, e: no such file or directory, s Socket"
+        );
+    }
+
+    #[test]
+    fn a_tree_that_is_too_deep_is_skipped_below_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(directory.path().join("d/d/d/d")).unwrap();
+        let found = scan(directory.path(), &"p/".repeat(510), Links::Refused);
+        assert!(found.len() == 3 && found[2].ends_with("more than 512 components"), "{found:?}");
     }
 }

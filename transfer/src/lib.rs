@@ -1,0 +1,126 @@
+//! Copies trees of files: from this machine to a cluster, back, within a cluster, and between two.
+//!
+//! A [`Transfer`] has three stages. `scan` reads trees in the order of their names, with one request per thousand entries.
+//! `plan` decides what to change. `run` carries that out, with the operations of `side` and `update`. An [`Observer`] gets
+//! the results.
+//!
+//! Deliberately absent: output, any state between two runs, and changes to the source.
+
+mod contents;
+mod entry;
+mod exclusion;
+mod local;
+mod observer;
+mod overlap;
+mod plan;
+mod run;
+mod save;
+mod scan;
+mod side;
+mod update;
+mod upload;
+
+pub use contents::relay;
+pub use exclusion::Pattern;
+pub use local::directory::create_directories;
+pub use local::part_file::{Kept, PartFile};
+pub use local::special_file::is_at as is_special_file;
+pub use observer::{Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred, TreeSize};
+pub use save::{SaveOptions, Saver, download_file, write_all};
+pub use side::Side;
+pub use upload::{LocalFile, UploadOptions};
+
+use dfs_client::local_file::Links;
+use dfs_transport::world::World;
+
+/// The work of bringing one tree to another place. At most one of the two may be local.
+#[derive(Clone, Copy)]
+pub struct Transfer<'a> {
+    /// Tasks, clocks and entropy.
+    pub world: &'a World,
+    /// The tree that is read.
+    pub source: &'a Side,
+    /// The tree that is changed or created.
+    pub target: &'a Side,
+    /// What to do.
+    pub options: &'a Options,
+    /// Receives the results.
+    pub observer: &'a dyn Observer,
+    /// Counts the bytes of downloads that are left unfinished.
+    pub kept: &'a Kept,
+}
+
+impl std::fmt::Debug for Transfer<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "transfer from {} to {}", self.source, self.target)
+    }
+}
+
+/// What a transfer achieves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// The target becomes equal to the source. Both are scanned.
+    Mirror(Comparison),
+    /// The files of the source are added to the target. The target is not scanned, so it may be large, or have directories
+    /// that this user cannot list. Instead, each file is compared with the one that has its name.
+    Add {
+        /// True if a local target that already exists gets the attributes of the source's root too.
+        sets_root: bool,
+    },
+    /// The files of a cluster are read and checked. The target is not used.
+    Verify,
+}
+
+/// What a mirror does about differences.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// Deletes what the source does not have.
+    pub deletes: bool,
+    /// Deletes even if the source has no files.
+    pub allows_empty: bool,
+    /// Keeps files that are newer in the target.
+    pub keeps_newer: bool,
+    /// Compares the contents of files even if their sizes and modification times are equal.
+    pub compares_contents: bool,
+    /// Reports the changes without making them.
+    pub is_dry_run: bool,
+}
+
+/// The options of a [`Transfer`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// What it achieves.
+    pub goal: Goal,
+    /// What is neither copied nor deleted.
+    pub exclude: Vec<Pattern>,
+    /// Whether symbolic links in a local source are followed.
+    pub links: Links,
+    /// Number of chunks of one file that are transferred at the same time.
+    pub parallel: usize,
+    /// How files are stored in a cluster.
+    pub uploading: UploadOptions,
+    /// How files are stored on this machine.
+    pub saving: SaveOptions,
+}
+
+impl Options {
+    /// Returns the default options for a goal.
+    #[must_use]
+    pub fn new(goal: Goal) -> Options {
+        let (exclude, uploading, saving) = Default::default();
+        Options { goal, exclude, links: Links::Refused, parallel: dfs_client::PARALLEL_DEFAULT, uploading, saving }
+    }
+
+    /// Returns how the trees are compared, if they are.
+    fn comparison(&self) -> Option<Comparison> {
+        if let Goal::Mirror(comparison) = self.goal { Some(comparison) } else { None }
+    }
+
+    fn is_mirror(&self) -> bool {
+        self.comparison().is_some()
+    }
+
+    fn is_dry_run(&self) -> bool {
+        self.comparison().is_some_and(|comparison| comparison.is_dry_run)
+    }
+}

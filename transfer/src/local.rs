@@ -1,0 +1,7 @@
+//! Files and directories on this machine. All functions here block the thread.
+
+pub mod directory;
+pub mod hard_link;
+pub mod link;
+pub mod part_file;
+pub mod special_file;

@@ -25,6 +25,7 @@ use dfs_core::limit::CLIENT_IN_FLIGHT_BYTES;
 use dfs_core::name::FileName;
 use dfs_core::range::FileSpan;
 use dfs_core::time::WallTime;
+use dfs_core::wire::metadata::NewObject;
 use dfs_core::wire::metadata::{
     FileInfo, FileTarget, GroupPage, ListEntry, NewInode, OpenedEntry, Signer, UploadTarget,
 };
@@ -291,6 +292,22 @@ impl Client {
             _ => source.skip_holes().await.map_err(ClientError::of_source)?,
         };
         self.write((source, layout), StageRequest::from(&request), destination).await
+    }
+
+    /// Like [`Client::upload`] for a regular file that is an object from its first moment, with digests and properties that are
+    /// known beforehand. `request.name` is the whole name of its key. Its condition decides whether an object is replaced.
+    ///
+    /// # Errors
+    /// Those of [`Client::upload`], and the rules of buckets.
+    pub async fn upload_object(
+        &self,
+        mut source: impl Source,
+        request: UploadRequest<'_>,
+        object: NewObject,
+    ) -> Result<FileInfo, ClientError> {
+        let layout = source.skip_holes().await.map_err(ClientError::of_source)?;
+        self.write((source, layout), StageRequest::from(&request), Destination::object(object, request.attributes))
+            .await
     }
 
     /// Opens one revision of a file for reading. `file` is a result of [`Tree::stat`] or [`Tree::list`].

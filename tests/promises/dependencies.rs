@@ -38,7 +38,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-formats", &[]),
     (
         "dfs-tests",
-        &["dfs-core", "dfs-transport", "dfs-engine", "dfs-actors", "dfs-client", "dfs-nodes", "dfs-cli", "dfs-formats"],
+        &[
+            "dfs-core",
+            "dfs-transport",
+            "dfs-engine",
+            "dfs-actors",
+            "dfs-client",
+            "dfs-nodes",
+            "dfs-cli",
+            "dfs-formats",
+            "dfs-transfer",
+        ],
     ),
 ];
 

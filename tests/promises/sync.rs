@@ -2,7 +2,13 @@
 
 use crate::cluster::{Cluster, CommandResult, bytes};
 use crate::metrics::metrics;
+use crate::s3::S3;
 use crate::trees::create_unreadable;
+use dfs_client::{Client, FileName};
+use dfs_core::wire::metadata::{AttributeChange, ExtendedChange, FileOwner, ListEntry};
+use dfs_transfer::{Comparison, Event, FileProgress, Goal, Kept, Observer, Options, SaveObserver, Side, Transfer};
+use dfs_transport::world::World;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -259,4 +265,111 @@ fn overwrite_replaces_a_file_with_a_directory_and_back() {
     user.run("upload -r two --name swapped --overwrite").succeeds();
     user.run("download -r swapped --out copy").succeeds();
     assert_eq!(user.tree("copy"), user.tree("two"));
+}
+
+/// Deletes a file of the source between the plan and its execution.
+struct Deleter {
+    file: PathBuf,
+    results: RefCell<Vec<String>>,
+}
+
+impl SaveObserver for Deleter {}
+
+impl Observer for Deleter {
+    fn report(&self, event: Event<'_>) {
+        match event {
+            Event::Planned(_) => fs::remove_file(&self.file).unwrap(),
+            Event::Done(done) if !done.path.is_empty() => {
+                self.results.borrow_mut().push(format!(
+                    "{} {:?}",
+                    done.path,
+                    done.result.as_ref().map(|it| it.outcome)
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    fn begin_file(&self) -> Box<dyn FileProgress + '_> {
+        Box::new(())
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_vanishes_from_the_source_is_only_reported() {
+    let (cluster, world) = (Cluster::shared(), &World::production("test"));
+    let (user, client) = (User::of(&cluster), Client::connect(cluster.path()).await.unwrap());
+    user.write("source/a", "new bytes");
+    ["a", "surplus"].iter().for_each(|name| cluster.put(&format!("vanish/{name}"), b"old"));
+    let (source, target) =
+        (&Side::local(user.path("source")), &Side::cluster(world, client, "vanish".parse().ok(), String::new()));
+    let options = &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
+    let observer = &Deleter { file: user.path("source/a"), results: RefCell::default() };
+    Transfer { world, source, target, options, observer, kept: &Kept::default() }.run().await.unwrap();
+    assert_eq!(observer.results.take(), ["a Ok(Vanished)", "surplus Ok(Deleted)"]);
+    assert_eq!(cluster.get("vanish/a"), b"old");
+}
+
+#[tokio::test]
+async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_etag() {
+    let (from, to) = (S3::shared(), S3::start(1, 1, 1));
+    let user = User::of(&from.cluster);
+    user.run(&format!("cluster add other {}", to.cluster.path().display())).succeeds();
+    let (source, target) = (from.bucket("relay"), to.bucket("relay"));
+    for key in ["d/page", "empty"] {
+        let put =
+            from.put(&format!("/{source}/{key}")).header("content-type", "text/html").header("x-amz-meta-color", "red");
+        put.header("x-amz-tagging", "a=1").body(&key[5..]).send().succeeds();
+    }
+    let [one, other] =
+        [Client::connect(from.cluster.path()).await.unwrap(), Client::connect(to.cluster.path()).await.unwrap()];
+    let change = async |name: &str, owner: u32, value: Option<&str>| {
+        let (owner, mode) = (Some(FileOwner { user: owner, group: 7 }), Some(0o700.into()));
+        let extended = ExtendedChange { name: "user.note".to_owned(), value: value.map(Into::into) };
+        let name: FileName = format!("{source}/{name}").parse().unwrap();
+        one.tree()
+            .set_attributes(name, AttributeChange { owner, mode, ..AttributeChange::default() }, Some(extended))
+            .await
+            .unwrap();
+    };
+    let describe = async |client: &Client, name: String| match client
+        .tree()
+        .find(name.parse::<FileName>().unwrap())
+        .await
+        .unwrap()
+        .unwrap()
+    {
+        ListEntry::File(it) => (it.attributes.modified, it.attributes.mode, it.attributes.owner, it.extended),
+        ListEntry::Directory(it) => (it.attributes.modified, it.attributes.mode, it.attributes.owner, it.extended),
+    };
+    let check = async |copy: &str| {
+        for name in ["d", "d/page", "empty"] {
+            assert_eq!(
+                describe(&other, format!("{copy}/{name}")).await,
+                describe(&one, format!("{source}/{name}")).await,
+                "{name}"
+            );
+        }
+    };
+    let headers = |s3: &S3, path: String| {
+        let read = s3.get(&path).send().succeeds();
+        ["etag", "content-type", "x-amz-meta-color", "x-amz-tagging-count"]
+            .map(|name| read.header(name).unwrap().to_owned())
+    };
+    for (owner, value) in [(1001, Some("x")), (1002, None)] {
+        change("d", owner, value).await;
+        change("d/page", owner, value).await;
+        user.sync(&format!("dfs:{source} other:{target}"));
+        check(&target).await;
+        user.run(&format!("cp -r --overwrite dfs:{source} other:plain")).succeeds();
+        check("plain").await;
+    }
+    user.run(&format!("cp dfs:{source}/d/page other:{target}/single")).succeeds();
+    user.run(&format!("cp dfs:{source}/empty other:{target}/single")).fails(4, "already exists");
+    for (key, copy) in [("d/page", "d/page"), ("empty", "empty"), ("d/page", "single")] {
+        assert_eq!(headers(&to, format!("/{target}/{copy}")), headers(&from, format!("/{source}/{key}")));
+    }
+    // This copy has the right bytes and attributes, but no ETag.
+    user.run(&format!("cp --overwrite other:plain/d/page other:{target}/d/page")).succeeds();
+    assert_eq!(user.changes(&format!("--checksum dfs:{source} other:{target}")), "copy d/page");
 }

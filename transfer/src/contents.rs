@@ -1,14 +1,11 @@
-//! Compares the contents of files, and copies them from one cluster to another.
+//! Compares the contents of files, and reads those of a cluster as the source of an upload.
 //!
 //! Where the cluster has checksums of whole chunks, a comparison transfers only those.
 
 use bytes::Bytes;
-use dfs_client::failure::{Failure, of_upload};
+use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, blocking, to_read};
-use dfs_client::{
-    Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Resume, Source, SparseLayout,
-    UploadRequest,
-};
+use dfs_client::{Client, ClientError, DownloadRequest, FileReader, FileSnapshot, FileSource, Source, SparseLayout};
 use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, HOLE_BYTES_MIN, HOLES_MAX};
 use dfs_core::range::FileSpan;
@@ -23,21 +20,6 @@ use std::path::Path;
 pub struct StoredFile<'a> {
     pub client: &'a Client,
     pub info: &'a FileInfo,
-}
-
-/// Uploads `file` of the cluster `from` to the cluster `to`, with its attributes and its holes.
-pub async fn relay(
-    (from, file): (&Client, &FileInfo),
-    to: &Client,
-    request: UploadRequest<'_>,
-) -> Result<FileInfo, Failure> {
-    let (name, attributes, chunk_size) = (request.name.clone(), file.attributes, file.chunk_size);
-    let request = UploadRequest { attributes, chunk_size, resume: Resume::SameTime, ..request };
-    let uploaded = to.upload(StoredSource::new(StoredFile { client: from, info: file }), request).await;
-    uploaded.map_err(|error| match error {
-        ClientError::Source(cause) => read_error(cause).into(),
-        error => of_upload(error, &name),
-    })
 }
 
 /// True if a local file has the bytes of a stored one of the same type and size. A file that cannot be read has not.
@@ -115,12 +97,12 @@ async fn have_same_bytes(mut one: impl Source, mut other: impl Source) -> Result
 }
 
 /// Returns the error of the client that a [`StoredSource`] has wrapped.
-fn read_error(cause: io::Error) -> ClientError {
+pub fn read_error(cause: io::Error) -> ClientError {
     cause.downcast().unwrap_or_else(ClientError::Source)
 }
 
 /// Delivers the bytes of a stored file. The download begins with the first read.
-struct StoredSource<'a> {
+pub struct StoredSource<'a> {
     file: StoredFile<'a>,
     /// The ranges to deliver.
     data: Vec<FileSpan>,
@@ -128,7 +110,7 @@ struct StoredSource<'a> {
 }
 
 impl<'a> StoredSource<'a> {
-    fn new(file: StoredFile<'a>) -> StoredSource<'a> {
+    pub fn new(file: StoredFile<'a>) -> StoredSource<'a> {
         StoredSource { file, data: vec![FileSpan::from(0..file.info.size)], reader: None }
     }
 

@@ -5,7 +5,7 @@ use dfs_client::failure::Failure;
 use dfs_core::id::InodeId;
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{FileAttributes, FileInfo, FileMode};
+use dfs_core::wire::metadata::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode, FileOwner};
 
 /// A file or directory of a tree.
 #[derive(Clone, Debug)]
@@ -24,6 +24,8 @@ pub enum Node {
     Excluded,
     /// A directory whose entries are unknown. Nothing below it is listed.
     Unreadable(Failure),
+    /// A directory that was gone when its turn came. Nothing below it is listed.
+    Vanished(Failure),
 }
 
 /// A file of any type.
@@ -52,16 +54,29 @@ pub enum FileIdentity {
 
 /// The attributes that a target gets from its source. Absent ones are neither compared nor changed.
 ///
-/// A directory of a cluster that exists only because of its files has neither.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// A directory of a cluster that exists only because of its files has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     pub modified: Option<FileTime>,
     pub mode: Option<FileMode>,
+    /// The owner and the extended attributes are copied only from a cluster to a cluster.
+    pub owner: Option<FileOwner>,
+    pub extended: Option<ExtendedAttributes>,
 }
 
 impl From<FileAttributes> for Stamp {
-    fn from(attributes: FileAttributes) -> Stamp {
-        Stamp { modified: Some(attributes.modified), mode: attributes.mode }
+    fn from(FileAttributes { modified, mode, owner, .. }: FileAttributes) -> Stamp {
+        Stamp { modified: Some(modified), mode, owner, extended: None }
+    }
+}
+
+impl From<DirectoryInfo> for Stamp {
+    fn from(directory: DirectoryInfo) -> Stamp {
+        if directory.is_kept {
+            Stamp { extended: Some(directory.extended), ..directory.attributes.into() }
+        } else {
+            Stamp::default()
+        }
     }
 }
 
@@ -73,6 +88,11 @@ impl From<FileInfo> for FileNode {
 }
 
 impl FileNode {
+    pub fn stamp(&self) -> Stamp {
+        let extended = if let Origin::Stored(file) = &self.origin { Some(file.extended.clone()) } else { None };
+        Stamp { extended, ..self.attributes.into() }
+    }
+
     pub fn identity(&self) -> FileIdentity {
         match &self.origin {
             Origin::Local(inode) => FileIdentity::Local(*inode),

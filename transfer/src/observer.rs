@@ -32,6 +32,14 @@ pub trait FileProgress: Progress {
     fn resumed_bytes(&self) -> u64;
 }
 
+impl FileProgress for () {
+    fn end(&self, _: u64) {}
+
+    fn resumed_bytes(&self) -> u64 {
+        0
+    }
+}
+
 /// Something that has happened in a transfer.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
@@ -83,6 +91,8 @@ pub enum Outcome {
     SkippedLink,
     /// The file is a device node, and was not created.
     SkippedDevice,
+    /// The source of a mirror had the file or directory when it was scanned, but has lost it since. The target stays as it is.
+    Vanished,
 }
 
 /// The result of work that has succeeded.

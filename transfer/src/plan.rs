@@ -25,6 +25,8 @@ pub struct Rules {
 pub struct Plan {
     /// Paths that cannot be synchronised.
     pub failures: Vec<(NameBytes, Failure)>,
+    /// Directories that were gone before they could be read. The target keeps them.
+    pub vanished: Vec<(NameBytes, Failure)>,
     /// What is removed because the source has something of another type at its path.
     pub obstacles: Vec<Entry>,
     pub new_directories: Vec<(NameBytes, Stamp)>,
@@ -76,7 +78,12 @@ impl Plan {
     /// Returns the number of items in all lists.
     pub fn steps(&self) -> usize {
         let removals = self.obstacles.len() + self.surplus.len();
-        self.failures.len() + removals + self.new_directories.len() + self.files.len() + self.finished_directories.len()
+        self.failures.len()
+            + self.vanished.len()
+            + removals
+            + self.new_directories.len()
+            + self.files.len()
+            + self.finished_directories.len()
     }
 }
 
@@ -153,6 +160,10 @@ impl Planner {
                 self.plan.failures.push((path.clone(), failure));
                 self.keep(path);
             }
+            (Some(Node::Vanished(failure)), _) => {
+                self.plan.vanished.push((path.clone(), failure));
+                self.keep(path);
+            }
             (Some(Node::Excluded), _) | (_, Some(Node::Excluded)) => {
                 if let Some(LoneFile::Source(_)) = namesake {
                     self.refuse(&path);
@@ -178,7 +189,7 @@ impl Planner {
                 let step = DirectoryStep { path, stamp: Stamp { modified: None, ..stamp }, differs: false };
                 self.open.push(OpenDirectory { step, fate, may_change: false, is_pinned: false });
             }
-            (None, None) => {}
+            (None, None | Some(Node::Vanished(_))) => {}
         }
     }
 
@@ -212,7 +223,7 @@ impl Planner {
             self.clear(path.clone(), Node::File(target));
             return self.create(path, source);
         }
-        let change = match self.differs(wanted.into(), found.into()) {
+        let change = match self.differs(&source.stamp(), &target.stamp()) {
             _ if wanted.file_type != found.file_type || source.size != target.size => FileChange::Copy,
             false => FileChange::Nothing,
             // Other names of the target would get the attributes too.
@@ -230,12 +241,14 @@ impl Planner {
         }
     }
 
-    fn differs(&self, wanted: Stamp, found: Stamp) -> bool {
-        let mode = |stamp: Stamp| {
+    fn differs(&self, wanted: &Stamp, found: &Stamp) -> bool {
+        let mode = |stamp: &Stamp| {
             if self.rules.ignores_set_id { stamp.mode.map(FileMode::without_set_id) } else { stamp.mode }
         };
         wanted.modified.is_some() && wanted.modified != found.modified
             || wanted.mode.is_some() && mode(wanted) != mode(found)
+            || found.extended.is_some() && wanted.extended.is_some() && found.extended != wanted.extended
+            || found.extended.is_some() && wanted.owner.is_some() && found.owner != wanted.owner
     }
 
     fn create(&mut self, path: NameBytes, source: FileNode) {
@@ -255,10 +268,11 @@ impl Planner {
         let target = target.filter(|target| target.modified.is_some() || source.modified.is_none());
         if target.is_none() {
             self.touch(&path);
-            self.plan.new_directories.push((path.clone(), source));
+            self.plan.new_directories.push((path.clone(), source.clone()));
         }
-        let stamp = Stamp { mode: source.mode.or(target.and_then(|target| target.mode)), ..source };
-        let step = DirectoryStep { path, stamp, differs: target.is_some_and(|target| self.differs(source, target)) };
+        let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
+        let stamp = Stamp { mode: source.mode.or(target.as_ref().and_then(|target| target.mode)), ..source };
+        let step = DirectoryStep { path, stamp, differs };
         self.open.push(OpenDirectory { step, fate: Fate::Stays, may_change: target.is_none(), is_pinned: false });
     }
 

@@ -49,7 +49,7 @@ impl<'a> Transfer<'a> {
                 overlap::check(source, target, &exclusions)?;
             }
             let Comparison { deletes, allows_empty, .. } = options.comparison().unwrap_or_default();
-            let scan_source = || self.scan_source(source_root, &exclusions);
+            let scan_source = || self.scan_source(source_root.clone(), &exclusions);
             let may_delete = !deletes || allows_empty || has_file(world, scan_source()).await?;
             let (planned, has_failed, changed, missing) = Default::default();
             let run = Run {
@@ -161,10 +161,12 @@ impl Run<'_> {
     }
 
     async fn perform(&self, plan: Plan) -> Result<(), Failure> {
-        let Plan { failures, obstacles, new_directories, files, surplus, finished_directories, unchanged } = plan;
+        let Plan { failures, vanished, obstacles, new_directories, files, surplus, finished_directories, unchanged } =
+            plan;
         let Transfer { source, target, observer, .. } = self.transfer;
         observer.report(Event::Unchanged(unchanged));
         failures.into_iter().try_for_each(|(path, failure)| self.record(&path, Err(failure)))?;
+        vanished.into_iter().try_for_each(|(path, failure)| self.record(&path, self.vanished(failure)))?;
         if !surplus.is_empty() && !self.may_delete && !self.has_failed.get() {
             let message = format!("{source} has no files; nothing is deleted from {target}");
             return Err(Failure::new(FailureKind::Refused, message)
@@ -190,6 +192,11 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns the result for a path that was deleted from the source since the scan. A mirror is still as right as it can be.
+    fn vanished(&self, failure: Failure) -> Result<Outcome, Failure> {
+        if self.transfer.options.is_mirror() { Ok(Outcome::Vanished) } else { Err(failure) }
+    }
+
     fn changes_target(&self) -> bool {
         self.transfer.options.goal != Goal::Verify && !self.transfer.options.is_dry_run()
     }
@@ -200,7 +207,7 @@ impl Run<'_> {
             if options.is_mirror() && !path.is_empty() {
                 target.prepare(world, &path, true).await?;
             }
-            target.make_directory(world, &path, stamp, options.saving).await
+            target.make_directory(world, &path, stamp.clone(), options.saving).await
         };
         let mut made = if self.changes_target() { make().await } else { Ok(()) };
         if let Side::Cluster(to) = target
@@ -214,12 +221,22 @@ impl Run<'_> {
         }
         let unfinished = if made.is_ok() { &self.changed } else { &self.missing };
         unfinished.borrow_mut().insert(path.clone());
+        // A directory that exists only because of its files is reported with them.
+        if !options.is_mirror() && stamp == Stamp::default() && !path.is_empty() {
+            return Ok(());
+        }
         self.record(&path, made.map(|()| Outcome::Created))
     }
 
     async fn update(&self, step: FileStep) -> Result<(), Failure> {
         let progress = self.transfer.observer.begin_file();
-        let updated = self.updates.update(&step, &*progress).await;
+        let Transfer { world, source, .. } = self.transfer;
+        let updated = match self.updates.update(&step, &*progress).await {
+            Err(failure) if failure.kind != FailureKind::Unavailable && source.is_gone(world, &step.path).await => {
+                self.vanished(failure).map(|outcome| (None, outcome.into()))
+            }
+            updated => updated,
+        };
         if step.reads_contents() {
             progress.end(step.source.size);
         }
@@ -294,9 +311,11 @@ impl Run<'_> {
         result: &Result<Transferred, Failure>,
     ) -> Result<(), Failure> {
         let changes_parent = match result {
-            Ok(done) => matches!(done.outcome, Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted),
+            Ok(done) if done.outcome != Outcome::Vanished => {
+                matches!(done.outcome, Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted)
+            }
             // The attempt at a file may have changed the permissions and the time of its directory.
-            Err(_) => bytes.is_some(),
+            _ => bytes.is_some(),
         };
         if changes_parent {
             self.changed.borrow_mut().insert(parent(path).into());

@@ -9,7 +9,7 @@ use crate::local::hard_link::LocalInode;
 use crate::local::part_file::is_unfinished;
 use crate::local::special_file::attributes;
 use crate::side::Side;
-use dfs_client::failure::{Failure, FailureKind};
+use dfs_client::failure::{Failure, FailureKind, plain};
 use dfs_client::local_file::{Links, blocking};
 use dfs_client::{ClientError, Listing};
 use dfs_core::limit::LIST_PAGE_MAX;
@@ -109,7 +109,7 @@ impl ListedTree {
         }
         match listed {
             ListEntry::Directory(_) if path.is_empty() => {}
-            ListEntry::Directory(directory) => self.push(path, Node::Directory(directory.attributes.into())),
+            ListEntry::Directory(directory) => self.push(path, Node::Directory(directory.into())),
             ListEntry::File(file) => self.push(path, Node::File(file.into())),
         }
         Ok(())
@@ -156,7 +156,7 @@ impl LocalScan {
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
                 (_, Err(invalid)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, invalid)),
-                (Err(cause), _) if is_followed => Node::Unreadable(Failure::local_file("read", &found.path(), &cause)),
+                (Err(cause), _) if is_followed => Node::Unreadable(self.unreadable(&path, &cause)),
                 (metadata, Ok(())) => node(&metadata?, is_followed)?,
             };
             entries.push(Entry { path, node });
@@ -176,6 +176,18 @@ impl LocalScan {
         Ok(found)
     }
 
+    /// Results have the path below the root. That is taken for one of the source, unless the message says otherwise.
+    fn unreadable(&self, path: &NameBytes, cause: &io::Error) -> Failure {
+        match self.role {
+            Role::Source { .. } => {
+                Failure::new(FailureKind::LocalFile, format_args!("cannot read it: {}", plain(cause)))
+            }
+            Role::Target => {
+                Failure::local_file("read", &self.root.join(OsStr::from_bytes(path.without_slash())), cause)
+            }
+        }
+    }
+
     fn check_name(&self, path: &NameBytes) -> Result<(), InvalidName> {
         let Role::Source { prefix, .. } = &self.role else { return Ok(()) };
         FileName::new(NameBytes::concat(&[prefix, path]).without_slash()).map(drop)
@@ -191,8 +203,9 @@ impl Iterator for LocalScan {
             match self.read(&entry.path) {
                 Ok(entries) => self.pending.extend(entries),
                 Err(cause) => {
-                    let path = self.root.join(OsStr::from_bytes(entry.path.without_slash()));
-                    entry.node = Node::Unreadable(Failure::local_file("read", &path, &cause));
+                    let is_gone = cause.kind() == io::ErrorKind::NotFound && !entry.path.is_empty();
+                    let node = if is_gone { Node::Vanished } else { Node::Unreadable };
+                    entry.node = node(self.unreadable(&entry.path, &cause));
                 }
             }
         }
@@ -300,5 +313,23 @@ mod tests {
         std::fs::create_dir_all(directory.path().join("d/d/d/d")).unwrap();
         let found = scan(directory.path(), &"p/".repeat(510), Links::Refused);
         assert!(found.len() == 3 && found[2].ends_with("more than 512 components"), "{found:?}");
+    }
+
+    #[test]
+    fn a_directory_may_vanish_but_not_the_root() {
+        let (directory, (exclusions, pending)) = (tempfile::tempdir().unwrap(), start());
+        let root = directory.path().join("root");
+        let scan = || LocalScan {
+            root: root.clone(),
+            role: Role::Target,
+            exclusions: exclusions.clone(),
+            pending: pending.clone(),
+        };
+        assert!(matches!(scan().next().unwrap().node, Node::Unreadable(_)));
+        std::fs::create_dir_all(root.join("a")).unwrap();
+        let mut scan = scan();
+        scan.next().unwrap();
+        std::fs::remove_dir(root.join("a")).unwrap();
+        assert!(matches!(scan.next().unwrap().node, Node::Vanished(_)));
     }
 }

@@ -5,10 +5,11 @@
 use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::local::directory::{create_directories, open_below};
 use crate::local::special_file::{attributes, set_mode};
+use crate::relay::set_extended;
 use crate::save::SaveOptions;
 use dfs_client::failure::{Failure, FailureKind, of_directory};
 use dfs_client::local_file::{blocking, set_modified_at, sync};
-use dfs_client::{Client, ClientError, OperationId, Tree};
+use dfs_client::{Client, ClientError, FileTarget, OperationId, Tree};
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::wire::metadata::{AttributeChange, DeleteFile, FileAttributes, FileType, ListEntry};
 use dfs_transport::world::World;
@@ -98,8 +99,7 @@ impl Side {
                     return Ok(Some(Stamp::default()));
                 };
                 match client.tree().find(name).await? {
-                    Some(ListEntry::Directory(found)) if found.is_kept => Ok(Some(found.attributes.into())),
-                    Some(ListEntry::Directory(_)) => Ok(Some(Stamp::default())),
+                    Some(ListEntry::Directory(found)) => Ok(Some(found.into())),
                     Some(ListEntry::File(_)) => Err(is_file(FailureKind::AlreadyExists)),
                     None => Ok(None),
                 }
@@ -124,23 +124,27 @@ impl Side {
         match self {
             Side::Local(local) => {
                 let (local, path) = (local.clone(), path.clone());
-                blocking(world, move || local.make_directory(&path, stamp, saving)).await?
+                blocking(world, move || local.make_directory(&path, &stamp, saving)).await?
             }
             Side::Cluster(cluster) => {
                 let (name, modified) = (cluster.name(path)?, stamp.modified.unwrap_or(world.wall_clock.now().into()));
-                let attributes = FileAttributes { mode: stamp.mode, ..modified.into() };
+                let attributes = FileAttributes { mode: stamp.mode, owner: stamp.owner, ..modified.into() };
                 let made = cluster.tree.make_directory(name.clone(), attributes).await;
                 made.map(drop).map_err(|error| of_directory(error, &name))
             }
         }
     }
 
-    /// Fails if the way to a local entry has a symbolic link. For a mirror, also calls [`LocalSide::prepare`].
+    /// Makes sure that a local entry can be created. Fails if the way to it has a symbolic link. Only a mirror knows the
+    /// permissions of the directory, so only a mirror may change them for a while.
     pub(crate) async fn prepare(&self, world: &World, path: &NameBytes, is_mirror: bool) -> Result<(), Failure> {
         let Side::Local(local) = self else { return Ok(()) };
         let (local, path) = (local.clone(), path.clone());
-        blocking(world, move || if is_mirror { local.prepare(&path) } else { local.open_parent(&path) }.map(drop))
-            .await?
+        let prepare = move || match is_mirror {
+            true => local.prepare(&path).map(drop),
+            false => create_directories(&local.root, Path::new(OsStr::from_bytes(parent(&path))), 0o777),
+        };
+        blocking(world, prepare).await?
     }
 
     /// Sets the attributes of a file of this type, or of a directory, which counts as regular.
@@ -156,13 +160,34 @@ impl Side {
             Side::Local(_) if saving.no_preserve => Ok(()),
             Side::Local(local) => {
                 let (local, path) = (local.clone(), path.clone());
-                blocking(world, move || local.stamp(&path, file_type, stamp, saving.privileged)).await?
+                blocking(world, move || local.stamp(&path, file_type, &stamp, saving.privileged)).await?
             }
             Side::Cluster(cluster) => {
-                let change =
-                    AttributeChange { modified: stamp.modified, mode: stamp.mode, ..AttributeChange::default() };
-                Ok(cluster.tree.set_attributes(cluster.name(path)?, change, None).await.map(drop)?)
+                let Stamp { modified, mode, owner, extended } = stamp;
+                let change = AttributeChange { modified, mode, owner, ..AttributeChange::default() };
+                let (inode, found) = match cluster.tree.set_attributes(cluster.name(path)?, change, None).await? {
+                    ListEntry::File(file) => (file.inode, file.extended),
+                    ListEntry::Directory(directory) => (directory.inode, directory.extended),
+                };
+                let Some(wanted) = extended else { return Ok(()) };
+                Ok(set_extended(&cluster.tree, FileTarget::Inode(inode), &found, &wanted).await?)
             }
+        }
+    }
+
+    /// True if nothing has this path any more.
+    pub(crate) async fn is_gone(&self, world: &World, path: &NameBytes) -> bool {
+        match self {
+            Side::Local(local) => {
+                let path = local.path(path);
+                let is_gone =
+                    move || path.symlink_metadata().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
+                blocking(world, is_gone).await == Ok(true)
+            }
+            Side::Cluster(cluster) => match cluster.name(path) {
+                Ok(name) => matches!(cluster.tree.find(name).await, Ok(None)),
+                Err(_) => false,
+            },
         }
     }
 
@@ -229,23 +254,23 @@ impl LocalSide {
     }
 
     /// Opens the directory that contains an entry. Fails if the way to it has a symbolic link.
-    pub fn open_parent(&self, path: &NameBytes) -> Result<File, Failure> {
+    fn open_parent(&self, path: &NameBytes) -> Result<File, Failure> {
         let below = Path::new(OsStr::from_bytes(parent(path)));
         let failed = |cause| Failure::local_file("open directory", &self.root.join(below), &cause);
         open_below(&self.root, below).map_err(failed)
     }
 
-    fn make_directory(&self, path: &NameBytes, stamp: Stamp, saving: SaveOptions) -> Result<(), Failure> {
+    fn make_directory(&self, path: &NameBytes, stamp: &Stamp, saving: SaveOptions) -> Result<(), Failure> {
         create_directories(&self.root, relative(path), saving.mode(stamp.mode).map_or(0o777, u32::from) | OWNER_ALL)?;
         // An earlier run may have restored permissions that do not allow to create files.
-        if !path.is_empty() && stamp != Stamp::default() {
+        if !path.is_empty() && stamp.modified.is_some() {
             open_below(&self.root, relative(path)).iter().for_each(make_writable);
         }
         Ok(())
     }
 
     /// Sets attributes, as far as this user may and the file system can record them.
-    fn stamp(&self, path: &NameBytes, file_type: FileType, stamp: Stamp, is_privileged: bool) -> Result<(), Failure> {
+    fn stamp(&self, path: &NameBytes, file_type: FileType, stamp: &Stamp, is_privileged: bool) -> Result<(), Failure> {
         self.open_parent(path)?;
         // The path of the root ends with a slash, so it may be a symbolic link.
         let path = self.path(path);
@@ -305,7 +330,7 @@ mod tests {
         std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
         let state = || [outside.path(), &file].map(|path| path.metadata().map(|it| (it.mode(), it.mtime())).unwrap());
         let (side, before) = (LocalSide { root: root.path().into() }, state());
-        let stamp = Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()) };
+        let stamp = &Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()), ..Stamp::default() };
         side.prepare(&"link/new".into()).unwrap_err();
         side.make_directory(&"link/new/".into(), stamp, SaveOptions::default()).unwrap_err();
         side.remove(&["link/file".into()]).unwrap_err();

@@ -7,6 +7,7 @@ use crate::entry::{FileIdentity, FileNode, Origin};
 use crate::local::hard_link::HardLinks;
 use crate::observer::{Outcome, Transferred};
 use crate::plan::{FileChange, FileStep};
+use crate::relay::Relay;
 use crate::save::{Saver, write_all};
 use crate::side::{ClusterSide, LocalSide, Side, relative};
 use crate::upload::{UploadMemory, UploadOptions};
@@ -32,7 +33,7 @@ enum Route<'a> {
     Upload { from: &'a LocalSide, to: &'a ClusterSide },
     Download { from: &'a ClusterSide, to: &'a LocalSide, saver: Saver<'a>, memory: TransferMemory },
     WithinCluster(&'a ClusterSide),
-    BetweenClusters { from: &'a ClusterSide, to: &'a ClusterSide },
+    BetweenClusters { from: &'a ClusterSide, to: &'a ClusterSide, relay: Relay<'a> },
 }
 
 type Updated = (Option<FileIdentity>, Transferred);
@@ -55,7 +56,9 @@ impl<'a> FileUpdates<'a> {
                 Route::Download { from, to, saver, memory: TransferMemory::default() }
             }
             (Side::Cluster(_), Side::Cluster(to)) if source.shares_cluster_with(target) => Route::WithinCluster(to),
-            (Side::Cluster(from), Side::Cluster(to)) => Route::BetweenClusters { from, to },
+            (Side::Cluster(from), Side::Cluster(to)) => {
+                Route::BetweenClusters { from, to, relay: Relay::new(&from.client, &to.client) }
+            }
             (Side::Local(_), Side::Local(_)) => unreachable!("a transfer refuses two local directories"),
         };
         FileUpdates { transfer, route, upload_memory: UploadMemory::default(), hard_links: HardLinks::default() }
@@ -113,7 +116,8 @@ impl<'a> FileUpdates<'a> {
         if found.is_some() && first.is_some_and(|first| first.identity == found) {
             return Ok((found, Outcome::Unchanged.into()));
         }
-        let change = if step.needs_comparison && !self.is_equal(step).await? { FileChange::Copy } else { step.change };
+        let is_stale = self.lacks_etag(step).await? || step.needs_comparison && !self.is_equal(step).await?;
+        let change = if is_stale { FileChange::Copy } else { step.change };
         if let Route::Download { saver, .. } = &self.route
             && (change == FileChange::Copy || first.is_some())
             && let Some(skipped) = saver.skips(stored(&step.source), relative(&step.path)).await?
@@ -134,6 +138,16 @@ impl<'a> FileUpdates<'a> {
         }
     }
 
+    /// True if the target is an object with another ETag than its source. Only a new copy changes that.
+    async fn lacks_etag(&self, step: &FileStep) -> Result<bool, ClientError> {
+        match (&self.route, &step.target) {
+            (Route::BetweenClusters { relay, .. }, Some(target)) if step.change != FileChange::Copy => {
+                relay.lacks_etag(stored(&step.source), stored(target)).await
+            }
+            _ => Ok(false),
+        }
+    }
+
     /// True if the target has the bytes of the source.
     async fn is_equal(&self, FileStep { path, source, target, .. }: &FileStep) -> Result<bool, Failure> {
         let (Some(target), world) = (target, self.transfer.world) else { return Ok(false) };
@@ -141,7 +155,7 @@ impl<'a> FileUpdates<'a> {
             Route::Upload { from, to } => contents::equals_local(world, to.file(target), &from.path(path)).await,
             Route::Download { from, to, .. } => contents::equals_local(world, from.file(source), &to.path(path)).await,
             Route::WithinCluster(side) => contents::share_chunks(&side.client, stored(source), stored(target)).await,
-            Route::BetweenClusters { from, to } => {
+            Route::BetweenClusters { from, to, .. } => {
                 let _memory = self.upload_memory.reserve(source.size, stored(source).chunk_size, 1).await;
                 contents::are_equal(from.file(source), to.file(target)).await
             }
@@ -150,7 +164,7 @@ impl<'a> FileUpdates<'a> {
 
     async fn stamp(&self, FileStep { path, source, .. }: &FileStep) -> Result<(), Failure> {
         let Transfer { world, target, options, .. } = self.transfer;
-        target.stamp(world, (path, source.attributes.file_type), source.attributes.into(), options.saving).await
+        target.stamp(world, (path, source.attributes.file_type), source.stamp(), options.saving).await
     }
 
     /// Makes `path` another name of a file. Returns `None` if it must be a file of its own.
@@ -200,10 +214,10 @@ impl<'a> FileUpdates<'a> {
                 let copied = side.tree.copy_revision(stored(source), name.clone(), replace).await;
                 (copied.map_err(|error| of_upload(error, &name))?, Outcome::Copied)
             }
-            Route::BetweenClusters { from, to } => {
+            Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
                 let _memory = self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
-                (contents::relay((&from.client, file), &to.client, request(to)?).await?, Outcome::Copied)
+                (relay.copy(file, request(to)?).await?, Outcome::Copied)
             }
             Route::Download { to, saver, memory, .. } => {
                 self.transfer.target.prepare(world, path, options.is_mirror()).await?;

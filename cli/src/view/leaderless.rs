@@ -8,7 +8,6 @@ use dfs_client::failure::Failure;
 use dfs_client::report::words;
 use dfs_client::{Client, ClientError, Leaderless};
 use dfs_core::id::NodeName;
-use dfs_core::wire::metadata::{Leadership, NodeDescription};
 
 /// Converts the error of a request that needs a metadata leader to the failure of the command, with advice. If metadata
 /// nodes respond but have no leader, first calls `show` to print their reports.
@@ -73,6 +72,7 @@ mod tests {
     use dfs_core::id::{ClusterId, NodeId};
     use dfs_core::time::ClusterTime;
     use dfs_core::wire::NodeAddress;
+    use dfs_core::wire::metadata::Leadership;
 
     fn leaderless(responding: u64) -> Leaderless {
         let member = |node: u64| {

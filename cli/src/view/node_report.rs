@@ -4,7 +4,6 @@
 use crate::view::table::Table;
 use dfs_client::NodeReport;
 use dfs_client::report::{ProcessesReport, words};
-use futures_util::StreamExt;
 
 /// Formats a table with the actors (restartable components) of all nodes. A node that did not respond has one row with
 /// the reason.

@@ -251,7 +251,7 @@ mod tests {
         let verdict = |kinds: &[FailureKind]| totals(kinds).conclude(&progress, None);
         assert_eq!(verdict(&[]), Ok(()));
         let alike = verdict(&[FailureKind::Integrity, FailureKind::Integrity]).unwrap_err();
-        assert_eq!((alike.kind, alike.message.as_str()), (FailureKind::Integrity, "2 of 4 files were not downloaded"));
+        assert_eq!((alike.kind, alike.message.as_str()), (FailureKind::Integrity, "2 of 4 files were not uploaded"));
         assert_eq!(verdict(&[FailureKind::Integrity, FailureKind::LocalFile]).unwrap_err().kind, FailureKind::Other);
         let stopped =
             totals(&[FailureKind::Integrity]).conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));

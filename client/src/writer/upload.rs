@@ -10,7 +10,8 @@ use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, EditedRange, Expect, FileInfo, FilePath, FileTarget, NewInode, UploadTarget,
+    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath,
+    FileTarget, NewInode, NewObject, UploadTarget,
 };
 
 /// What happens if a file has the name that a new file should get.
@@ -90,6 +91,7 @@ pub(crate) struct Destination<'a>(Place<'a>);
 #[derive(Debug)]
 enum Place<'a> {
     Name(ExpectedName<'a>, NewInode),
+    Object(Box<NewObject>, FileAttributes),
     Range { file: &'a FileInfo, offset: u64, modified: FileTime },
 }
 
@@ -97,6 +99,11 @@ impl<'a> Destination<'a> {
     /// A new file with the name `path`, or the end of the file with that name.
     pub(crate) fn name(tree: &'a Tree, path: FilePath, replace: Replace, new: NewInode) -> Destination<'a> {
         Destination(Place::Name(ExpectedName::new(tree, path, replace), new))
+    }
+
+    /// A new object with the times, the permissions and the owner in `attributes`.
+    pub(crate) fn object(object: NewObject, attributes: FileAttributes) -> Destination<'a> {
+        Destination(Place::Object(Box::new(object), attributes))
     }
 
     /// The bytes of this revision of a file from `offset` on.
@@ -151,6 +158,16 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
                     Replace::Never | Replace::Unchanged | Replace::Any => whole,
                 }
             }
+            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => Commit {
+                attributes: AttributeChange {
+                    modified: Some(*modified),
+                    accessed: *accessed,
+                    mode: *mode,
+                    owner: *owner,
+                    clears_set_id: false,
+                },
+                ..Commit::whole(CommitTarget::Object(object.clone()), Expect::Any, 0)
+            },
             Place::Range { file, .. } => {
                 let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), 0);
                 Commit { mode: CommitMode::InPlace, size: file.size, ..whole }
@@ -165,6 +182,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
         };
         let (offset, modified) = match self.destination {
             Place::Name(_, new) => (0, new.attributes.modified),
+            Place::Object(_, attributes) => (0, attributes.modified),
             Place::Range { offset, modified, .. } => (offset, modified),
         };
         if let Some(SparseLayout { size, data }) = &self.layout {
@@ -186,6 +204,7 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     async fn rebase(&mut self, conflict: ClientError) -> Result<(), ClientError> {
         match &mut self.destination {
             Place::Name(name, _) => name.rebase(conflict).await,
+            Place::Object(..) => Err(conflict),
             Place::Range { file, .. } => Err(ClientError::Replaced { name: file.name.clone() }),
         }
     }

@@ -19,6 +19,7 @@ fn tree(words: &str) -> VecDeque<Entry> {
         let node = match quality {
             "excluded" => Node::Excluded,
             "unreadable" => Node::Unreadable(Failure::new(FailureKind::LocalFile, "unreadable")),
+            "vanished" => Node::Vanished(Failure::new(FailureKind::LocalFile, "gone")),
             "implicit" => Node::Directory(Stamp::default()),
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {
@@ -124,4 +125,11 @@ fn directories_get_their_attributes_after_changes_in_them() {
     check(KEEP, "a/=newer b/=implicit c/", "a/ b/=newer c/=implicit", "mkdir c/, stamp a/");
     let plan = plan(KEEP, "p/ p/a p/a.d/ p/a.d/x q/", "p/ p/a.d/ p/a.d/x q/");
     assert_eq!(plan.finished_directories.iter().map(|step| step.path.to_string()).collect::<Vec<_>>(), ["p/"]);
+}
+
+#[test]
+fn the_target_keeps_what_has_vanished_from_the_source_and_loses_the_rest() {
+    check(DELETE, "a/=vanished", "a/ a/x b", "delete b");
+    assert_eq!(plan(DELETE, "a/=vanished", "").vanished.len(), 1);
+    check(DELETE, "a/ a/x", "a/=vanished b/=vanished", "mkdir a/, copy a/x");
 }

@@ -5,7 +5,7 @@ use crate::command::cluster_name::ClusterName;
 use crate::command::connect::ClusterChoice;
 use crate::command::interrupt::Interrupt;
 use crate::lab::launcher::{Launcher, ReadyCluster, RequestedShape};
-use crate::view::output::note;
+use crate::view::output::{failure_text, note};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::NodeName;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub async fn up(
         Ok(()) if started.is_empty() => note(format_args!("already running: {shape}")),
         Ok(()) => note(format_args!("ready: {shape}")),
         Err(_) if detach => {}
-        Err(failure) => note(failure.to_string().trim_end()),
+        Err(failure) => note(failure_text(failure).trim_end()),
     }
     if !is_current {
         note(format_args!("to use it: export DFS_CLUSTER={selector}"));
@@ -54,7 +54,7 @@ pub async fn up(
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
         // The cluster runs, so this command must go on to watch it.
         if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
-            note(failure.to_string().trim_end());
+            note(failure_text(&failure).trim_end());
         }
     }
     note("to see it in a browser: dfs-cli dashboard");

@@ -21,7 +21,7 @@ use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::ListEntry;
-use dfs_transfer::{Kept, relay};
+use dfs_transfer::{Kept, Relay};
 use dfs_transport::world::World;
 use std::ffi::OsString;
 
@@ -195,7 +195,9 @@ impl CopyArgs {
     async fn send_file(&self, [from, to]: [&Client; 2], file: &FileInfo, name: &FileName) -> Result<(), Failure> {
         let progress = ProgressDisplay::new("copying", &file.name.to_string(), self.quiet);
         let request = UploadRequest::new(name.clone(), file.attributes);
-        relay((from, file), to, UploadRequest { replace: self.replace(), progress: &progress, ..request }).await?;
+        Relay::new(from, to)
+            .copy(file, UploadRequest { replace: self.replace(), progress: &progress, ..request })
+            .await?;
         progress.finish("copied");
         Ok(())
     }

@@ -31,6 +31,8 @@ pub enum SyncAction {
     Delete,
     /// A device node, or a symbolic link to outside of a local target, is not created.
     Skip,
+    /// The path was deleted from the source during the run. The target keeps it until the next one.
+    Vanish,
     /// The path cannot be synchronised.
     Fail,
 }
@@ -69,6 +71,8 @@ pub struct SyncTotalsReport {
     pub unchanged: u64,
     /// Number of symbolic links and device nodes that were not created.
     pub skipped: u64,
+    /// Number of paths that were deleted from the source during the run.
+    pub vanished: u64,
     /// Number of paths that failed.
     pub failed: u64,
     /// Why not all paths were tried.
@@ -111,6 +115,12 @@ impl Observer for SyncView {
             Event::Done(PathResult { path, bytes, result: Ok(done), .. }) => match done.outcome {
                 Outcome::Unchanged | Outcome::Verified => journal.totals.unchanged += 1,
                 Outcome::Copied => journal.record(path, SyncAction::Copy, bytes.unwrap_or(0), None),
+                Outcome::Vanished => {
+                    if !journal.is_quiet && !journal.lists_changes {
+                        self.progress.warn(format_args!("vanished from the source: {}", shown(path)));
+                    }
+                    journal.record(path, SyncAction::Vanish, 0, None);
+                }
                 Outcome::Linked => journal.record(path, SyncAction::Link, 0, None),
                 Outcome::Updated => journal.record(path, SyncAction::Update, 0, None),
                 Outcome::Created => journal.record(path, SyncAction::Mkdir, 0, None),
@@ -169,6 +179,7 @@ impl Journal {
             SyncAction::Mkdir => (&mut totals.directories, "mkdir"),
             SyncAction::Delete => (&mut totals.deleted, "delete"),
             SyncAction::Skip => (&mut totals.skipped, "skip"),
+            SyncAction::Vanish => (&mut totals.vanished, "vanish"),
             SyncAction::Fail => (&mut totals.failed, "fail"),
         };
         *counter += 1;
@@ -200,13 +211,14 @@ impl Journal {
 
     /// Describes each kind of change that has happened.
     fn changes(&self) -> Vec<String> {
-        let SyncTotalsReport { copied, bytes, linked, updated, directories, deleted, .. } = self.totals;
+        let SyncTotalsReport { copied, bytes, linked, updated, directories, deleted, vanished, .. } = self.totals;
         let all = [
             (copied, format!("{} copied ({})", count(copied, "file", "files"), ByteCount(bytes))),
             (linked, format!("{linked} linked")),
             (directories, format!("{} created", count(directories, "directory", "directories"))),
             (updated, format!("{updated} updated")),
             (deleted, format!("{deleted} deleted")),
+            (vanished, format!("{vanished} vanished from the source")),
         ];
         all.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect()
     }

@@ -1,0 +1,135 @@
+//! Copies files from one cluster to another, with everything that describes them.
+//!
+//! The headers, the user metadata and the tags of an object are extended attributes, so every copy gets them. An ETag exists
+//! only in a bucket. A copy from one bucket to another gets that too.
+
+use crate::contents::{StoredFile, StoredSource, read_error};
+use dfs_client::failure::{Failure, of_upload};
+use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, Tree, UploadRequest};
+use dfs_core::refusal::Refusal;
+use dfs_core::wire::metadata::{
+    AttributeChange, BucketName, BucketRefusal, Digests, EtagPattern, ExtendedAttributes, ExtendedChange, FileTarget,
+    FileType, NewObject, ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange,
+};
+use tokio::sync::Mutex;
+
+/// The way from one cluster to another. The bytes pass through this machine.
+#[derive(Debug)]
+pub struct Relay<'a> {
+    from: End<'a>,
+    to: End<'a>,
+}
+
+#[derive(Debug)]
+struct End<'a> {
+    client: &'a Client,
+    /// The last top-level name that was looked up, and its directory if it is a bucket.
+    bucket: Mutex<Option<(BucketName, Option<InodeId>)>>,
+}
+
+impl<'a> Relay<'a> {
+    /// Creates the way between the clusters of two clients.
+    #[must_use]
+    pub fn new(from: &'a Client, to: &'a Client) -> Relay<'a> {
+        let [from, to] = [from, to].map(|client| End { client, bucket: Mutex::default() });
+        Relay { from, to }
+    }
+
+    /// Copies `file` with its attributes, its chunk size and its holes. `request` has the new name.
+    pub async fn copy(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, Failure> {
+        let name = request.name.clone();
+        let request = UploadRequest {
+            attributes: file.attributes,
+            chunk_size: file.chunk_size,
+            resume: Resume::SameTime,
+            ..request
+        };
+        Box::pin(self.upload(file, request)).await.map_err(|error| match error {
+            ClientError::Source(cause) => read_error(cause).into(),
+            ClientError::Refused(Refusal::Bucket(BucketRefusal::ConditionFailed)) => {
+                ClientError::NameExists { name }.into()
+            }
+            error => of_upload(error, &name),
+        })
+    }
+
+    async fn upload(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
+        let (source, to) = (StoredSource::new(StoredFile { client: self.from.client, info: file }), self.to.client);
+        if file.attributes.file_type == FileType::Regular
+            && let Some(key) = self.to.key(&request.name).await?
+            && let digests = self.from.digests(file).await?
+            && (digests.is_some() || !file.extended.0.is_empty())
+        {
+            let if_none_match = (request.replace == Replace::Never).then_some(EtagPattern::Any);
+            let condition = ObjectCondition { if_none_match, ..ObjectCondition::default() };
+            let properties = ObjectProperties { extended: file.extended.clone(), ..ObjectProperties::default() };
+            return to.upload_object(source, request, NewObject { key, condition, digests, properties }).await;
+        }
+        let copy = to.upload(source, request).await?;
+        set_extended(to.tree(), FileTarget::Inode(copy.inode), &copy.extended, &file.extended).await?;
+        Ok(copy)
+    }
+
+    /// True if `source` has an ETag that a copy with the name of `target` would get, but `target` has another one.
+    pub(crate) async fn lacks_etag(&self, source: &FileInfo, target: &FileInfo) -> Result<bool, ClientError> {
+        if self.to.key(&target.name).await?.is_none() {
+            return Ok(false);
+        }
+        let Some(wanted) = self.from.digests(source).await? else { return Ok(false) };
+        Ok(self.to.digests(target).await?.is_none_or(|found| found.etag != wanted.etag))
+    }
+}
+
+impl End<'_> {
+    /// Returns the key of a name, if that is in a bucket.
+    async fn key(&self, name: &FileName) -> Result<Option<ObjectKey>, ClientError> {
+        let parts = str::from_utf8(name.as_bytes()).ok().and_then(|name| name.split_once('/'));
+        let Some((Ok(top), below)) = parts.map(|(top, below)| (top.parse::<BucketName>(), below)) else {
+            return Ok(None);
+        };
+        let mut last = self.bucket.lock().await;
+        let bucket = match &*last {
+            Some((known, bucket)) if *known == top => *bucket,
+            _ => {
+                let found = if_visible(self.client.buckets().find(&top).await)?;
+                last.insert((top, found.map(|found| found.info.directory))).1
+            }
+        };
+        let name = FileName::new(below)?;
+        Ok(bucket.map(|bucket| ObjectKey { bucket, name, is_directory: false }))
+    }
+
+    /// Returns the digests of a file in a bucket, if they were computed from its bytes.
+    async fn digests(&self, file: &FileInfo) -> Result<Option<Digests>, ClientError> {
+        let Some(key) = self.key(&file.name).await? else { return Ok(None) };
+        let request = OpenObject { key, version: None, parts: PartRange { after: 0, limit: 0 }, locates: false };
+        let object = if_visible(self.client.objects().open(&request).await)?;
+        // The key may have got other bytes since the file was found.
+        let object = object.filter(|object| object.file.as_ref().is_some_and(|it| it.revision() == file.revision()));
+        Ok(object.and_then(|object| object.summary.digests).filter(|digests| digests.etag.parts != Some(0)))
+    }
+}
+
+fn if_visible<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Changes the extended attributes of a file or directory from `found` to `wanted`.
+pub async fn set_extended(
+    tree: &Tree,
+    target: FileTarget,
+    found: &ExtendedAttributes,
+    wanted: &ExtendedAttributes,
+) -> Result<(), ClientError> {
+    let surplus = found.0.keys().filter(|name| !wanted.0.contains_key(*name)).map(|name| (name, None));
+    let differing = wanted.0.iter().filter(|(name, value)| found.0.get(*name) != Some(value));
+    // Removals come first, because the total size has a limit.
+    for (name, value) in surplus.chain(differing.map(|(name, value)| (name, Some(value.clone())))) {
+        let change = ExtendedChange { name: name.clone(), value };
+        tree.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await?;
+    }
+    Ok(())
+}
